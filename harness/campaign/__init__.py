@@ -15,7 +15,8 @@
     host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
     verdict            valid, invalid or unknown
     by_system          each system's result, and its distinct failures (`failure_details`: what to do about them)
-    metrics            coverage and election times of the whole campaign
+    outcome_sum        the jobs' outcomes, added up: coverage, election times, reported errors
+    results            the totals, the verdict and the outcomes of a folder: what every output below shows
     report, figures    the morning page
     summary_file, junit, markdown, webhook, terminal    the other outputs
     compare, compare_report    two campaigns side by side

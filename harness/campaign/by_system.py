@@ -98,7 +98,7 @@ class SystemResult(NamedTuple):
 
     @property
     def rate(self) -> Rate:
-        return Rate(self.backend, self.counts.invalid, judged(self.counts))
+        return Rate(self.backend, self.counts.invalid, self.counts.completed)
 
     @property
     def checked(self) -> str:
@@ -135,11 +135,6 @@ def damage(failure: Failure) -> list[str]:
     return failure.damage or [f"{title[0].upper()}{title[1:]}."]
 
 
-def judged(runs: RunCounts) -> int:
-    """The number of runs that have a verdict: all but the aborted ones."""
-    return runs.runs - runs.aborted
-
-
 def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     """What people call each target's system."""
     systems = {target: target for _, target, _ in totals.by_target}
@@ -162,7 +157,7 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
     for target, name in labels.items():
         for groups in _related([group for group in totals.groups.values() if _notable(group, target)], target):
             failed = {backend: sum(_runs(group, backend, target) for group in groups) for backend in BACKENDS}
-            rates = tuple(Rate(backend, n, judged(runs[backend, target])) for backend, n in failed.items() if n)
+            rates = tuple(Rate(backend, n, runs[backend, target].completed) for backend, n in failed.items() if n)
             notable = [failure for group in groups for failure in _notable(group, target)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
             distinct.append(SystemFailure(target, name, target in expected, groups, rates, notable[0], worst))
@@ -201,9 +196,7 @@ def expecting(plan: CampaignPlan) -> frozenset[str]:
 
 def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCounts]:
     """By backend and target.  A target without any run is there too."""
-    sums: dict[tuple[str, str], RunCounts] = {}
-    for (backend, name, _), of_fault_set in totals.by_target.items():
-        sums.setdefault((backend, name), RunCounts()).add(of_fault_set)
+    sums = {(backend, name): totals.of(backend=backend, target=name) for backend, name, _ in totals.by_target}
     for target in plan.targets:
         if not any((backend, target.name) in sums for backend in BACKENDS):
             sums[HOSTS if HOSTS in target.on and plan.hosts.ensembles else SIMULATOR, target.name] = RunCounts()
@@ -219,7 +212,7 @@ def _describe_failures(own: list[SystemFailure]) -> str:
 
 def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     """Why a system that broke no promise is not valid; empty if it is."""
-    if not judged(runs):
+    if not runs.completed:
         return "No run was completed."
     if runs.unknown:
         harness = f" The harness failed in {runs.harness}." if runs.harness else ""

@@ -33,17 +33,14 @@ from onethrone.checker.catalog import legacy_name
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import metrics
+from onethrone.harness.campaign import results
 from onethrone.harness.campaign.by_system import Rate, SystemResult, damage
 from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.figures import describe_after
 from onethrone.harness.campaign.journal import SIMULATOR
-from onethrone.harness.campaign.metrics import CampaignMetrics
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.totals import quantity
-from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.experiments.failover.baseline import ALPHA, Change, judge
 
 
@@ -162,10 +159,8 @@ class _Campaign:
     """One of the two campaigns, read from its folder."""
 
     def __init__(self, folder: Path) -> None:
-        self.plan: CampaignPlan = read_plan(folder / PLAN)
-        self.metrics: CampaignMetrics = metrics.read(folder)
-        totals = self.metrics.totals
-        self.verdict = decide(self.plan, totals)
+        self._results = results.read(folder)
+        self.plan, totals, self.verdict = self._results.plan, self._results.totals, self._results.verdict
         self.programs = {
             target.name: (PurePath(target.system_name).name, totals.planted.get(target.name, target.ensemble.bug))
             for target in self.plan.targets
@@ -187,7 +182,7 @@ class _Campaign:
 
     def _side(self, system: SystemResult, by_code: bool) -> _Side:
         counts, expected = system.counts, system.target in self.verdict.expected
-        covered = self.metrics.aggregate.of(system.backend, system.target).coverage
+        covered = self._results.outcomes.of(system.backend, system.target).coverage
         side = _Side(system.name, counts.valid + counts.invalid, counts.invalid, expected, covered)
         for group in self.verdict.groups:
             if seen := group.occurrences.get((system.backend, system.target)):

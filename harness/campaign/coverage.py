@@ -118,7 +118,7 @@ class Histogram(msgspec.Struct):
         self.count += other.count
         self.total_ms += other.total_ms
         self.max_ms = max(self.max_ms, other.max_ms)
-        _add(self.bins, other.bins)
+        add_counts(self.bins, other.bins)
 
     def quantile(self, share: float) -> float:
         """In milliseconds, accurate to 6 %; 0 for an empty histogram."""
@@ -149,8 +149,8 @@ class Coverage(msgspec.Struct):
         for name in ("faults", "victims", "partitions"):
             table: Table = getattr(self, name)
             for key, counts in getattr(other, name).items():
-                _add(table.setdefault(key, {}), counts)
-        _add(self.refused, other.refused)
+                add_counts(table.setdefault(key, {}), counts)
+        add_counts(self.refused, other.refused)
         for state, count in other.states.items():
             self.enter(state, count)
         for after, histogram in other.elections.items():
@@ -428,6 +428,7 @@ def count_in(table: Table, row: str, column: str) -> None:
     counts[column] = counts.get(column, 0) + 1
 
 
-def _add(counts: dict[Any, int], other: dict[Any, int]) -> None:
+def add_counts(counts: dict[Any, int], other: dict[Any, int]) -> None:
+    """Add each count of `other` to the one with the same key."""
     for key, count in other.items():
         counts[key] = counts.get(key, 0) + count

@@ -7,13 +7,13 @@ otherwise of the worst run.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
-from onethrone.harness.campaign import metrics
 from onethrone.harness.campaign.by_system import SystemFailure
 from onethrone.harness.campaign.totals import FailureGroup, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
@@ -85,15 +85,10 @@ def _details(campaign: Path, totals: Totals, failure: SystemFailure, read_run: b
     )
 
 
-def known_errors(campaign: Path, verdict: CampaignVerdict) -> dict[str, KnownFinding]:
-    """By target: the known bug that its servers' errors resemble.  Only for targets that broke no promise."""
-    targets = {system.target for system in verdict.systems if system.counts.with_errors and not system.counts.invalid}
-    if not targets:
-        return {}
-    errors = metrics.read(campaign).aggregate.reported_errors.values()
-    runs = {error.run: error.target for error in errors if error.target in targets and kept(campaign, error.run)}
+def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:
+    """By target: the known bug that one of its runs resembles.  `runs` has the target of each run's folder."""
     findings: dict[str, KnownFinding] = {}
-    for run, target in list(runs.items())[:READ_MAX]:
+    for run, target in [(run, target) for run, target in runs.items() if kept(campaign, run)][:READ_MAX]:
         if target not in findings and (finding := _advice(campaign / run, read_run=True)[1]):
             findings[target] = finding
     return findings

@@ -15,7 +15,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.summary_file import time_of_day
 from onethrone.nemesis.faults import kind_noun
 
@@ -85,13 +85,13 @@ class Matrix(NamedTuple):
     rows: dict[str, list[int]]
 
 
-def slots(results: CampaignMetrics, system: SystemResult) -> list[Slot]:
+def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
     """A system's runs over the time of the campaign."""
     first, span_s = _span(results)
     number = max(1, min(SLOTS, int(span_s / SLOT_S)))
     verdicts: dict[int, Counter[str]] = {}
-    for at, job, counts in results.timeline:
-        if (job.backend, job.target) == (system.backend, system.target):
+    for at, job, counts in results.counted:
+        if (job.backend, job.target) == (system.backend, system.target) and not job.canary:
             slot = verdicts.setdefault(min(number - 1, max(0, int(number * (at - first) / span_s))), Counter())
             slot += Counter({word: getattr(counts, word) for word in ("invalid", "unknown", "valid", "aborted")})
     marks = []
@@ -104,13 +104,13 @@ def slots(results: CampaignMetrics, system: SystemResult) -> list[Slot]:
     return marks
 
 
-def time_axis(results: CampaignMetrics) -> list[str]:
+def time_axis(results: CampaignResults) -> list[str]:
     """Five times of day, evenly spaced from the campaign's start to its end."""
     first, span_s = _span(results)
     return [time_of_day(first + span_s * n / 4)[: 5 if span_s > 1200 else 8] for n in range(5)]
 
 
-def _span(results: CampaignMetrics) -> tuple[float, float]:
+def _span(results: CampaignResults) -> tuple[float, float]:
     return results.totals.started_at, max(1.0, results.totals.last_at - results.totals.started_at)
 
 

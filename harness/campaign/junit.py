@@ -10,33 +10,23 @@ The first case passes exactly when the campaign is valid.
 
 from __future__ import annotations
 
-from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
-from onethrone.harness.campaign.metrics import CampaignMetrics
-from onethrone.harness.campaign.metrics import read as read_metrics
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.totals import CanaryStats, RunCounts, quantity
-from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.results import CampaignResults
+from onethrone.harness.campaign.totals import CanaryStats, RunCounts, Totals, quantity
+from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.report.junit import add_case, add_result, document
 
 
-def of_campaign(folder: Path) -> bytes:
-    """The JUnit XML of a campaign's folder.  Raises UsageError."""
-    return junit(read_metrics(folder), read_plan(folder / PLAN))
-
-
-def junit(metrics: CampaignMetrics, plan: CampaignPlan) -> bytes:
+def junit(results: CampaignResults) -> bytes:
     """The content of `junit.xml`."""
-    verdict = decide(plan, metrics.totals)
-    suites = ET.Element("testsuites", name=plan.name)
-    _verdict(suites, verdict)
-    _systems(suites, verdict)
-    _hosts(suites, metrics, verdict)
-    _simulator(suites, metrics, verdict)
-    _canary(suites, metrics, verdict)
+    suites = ET.Element("testsuites", name=results.plan.name)
+    _verdict(suites, results.verdict)
+    _systems(suites, results.verdict)
+    _hosts(suites, results)
+    _simulator(suites, results.totals, results.verdict)
+    _canary(suites, results.totals, results.verdict)
     return document(suites)
 
 
@@ -70,22 +60,23 @@ def _failures(verdict: CampaignVerdict, target: str) -> str:
     )
 
 
-def _hosts(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVerdict) -> None:
-    suite = ET.SubElement(suites, "testsuite", name=HOSTS)
-    for row in metrics.aggregate.rows:
-        if row.canary:
+def _hosts(suites: ET.Element, results: CampaignResults) -> None:
+    suite, verdict = ET.SubElement(suites, "testsuite", name=HOSTS), results.verdict
+    for row in results.outcomes.rows:
+        job = row.job
+        if job.canary:
             continue
-        bug = f", planted {row.bug}" if row.bug else ""
-        name = f"{row.id}: {row.target}, {row.servers} servers, {row.fault_set}, seed {row.seed}{bug}"
-        name += f", repeats {row.repeats}" if row.repeats else ""
+        bug = f", planted {job.bug}" if job.bug else ""
+        name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
+        name += f", repeats {job.repeats}" if job.repeats else ""
         case = add_case(suite, name, HOSTS, row.seconds)
-        if row.word == "invalid" and row.target in verdict.expected:
+        if row.word == "invalid" and job.target in verdict.expected:
             continue
-        has_errors = verdict.fail_on_reported_errors and row.reported_errors and row.target not in verdict.expected
+        has_errors = verdict.fail_on_reported_errors and row.reported_errors and job.target not in verdict.expected
         if row.word == "invalid" or has_errors:
             add_result(case, "failure", row.summary, row.folder)
         elif row.word == "repeated":
-            repeat = metrics.totals.repeats[row.id]
+            repeat = results.totals.repeats[job.id]
             add_result(case, "skipped", f"{repeat}. {repeat.first.repeat}", row.folder)
         elif row.harness:
             add_result(case, "error", row.harness, row.folder, "harness")
@@ -95,9 +86,9 @@ def _hosts(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVerdic
             add_result(case, "skipped", "the campaign aborted it", row.folder)
 
 
-def _simulator(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVerdict) -> None:
+def _simulator(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name=SIMULATOR)
-    for (backend, target, fault_set), counts in sorted(metrics.totals.by_target.items()):
+    for (backend, target, fault_set), counts in sorted(totals.by_target.items()):
         if backend == SIMULATOR:
             case = add_case(suite, f"{target}, {fault_set}: {quantity(counts.runs, 'run')}", SIMULATOR, counts.seconds)
             _judge(case, verdict, target, fault_set, counts)
@@ -111,12 +102,12 @@ def _judge(case: ET.Element, verdict: CampaignVerdict, target: str, fault_set: s
         add_result(case, "error", f"{quantity(counts.unknown, 'run is', 'runs are')} unknown", "", "unknown")
 
 
-def _canary(suites: ET.Element, metrics: CampaignMetrics, verdict: CampaignVerdict) -> None:
+def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name="canary")
-    for backend in sorted({*metrics.totals.canary, *verdict.canary_missed}):
+    for backend in sorted({*totals.canary, *verdict.canary_missed}):
         case = add_case(suite, f"the planted bug is detected: {backend}", "canary", 0.0)
         if backend in verdict.canary_missed:
-            runs = metrics.totals.canary.get(backend, CanaryStats()).runs
+            runs = totals.canary.get(backend, CanaryStats()).runs
             add_result(
                 case, "error", f"not detected in {quantity(runs, 'run')}, so real bugs may be missed", "", "canary"
             )

@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from onethrone.harness.campaign.by_system import SystemResult
-from onethrone.harness.campaign.failure_details import FailureDetails, details, known_errors
-from onethrone.harness.campaign.plan import PLAN
-from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.failure_details import FailureDetails
+from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.summary_file import date
-from onethrone.harness.campaign.totals import read_totals
-from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.report.markdown import fenced, text
 from onethrone.harness.results import version
 
 
-def of_campaign(folder: Path) -> str:
-    """The Markdown of a campaign's folder.  Raises UsageError."""
-    plan, totals = read_plan(folder / PLAN), read_totals(folder)
-    verdict = decide(plan, totals)
+def markdown(results: CampaignResults) -> str:
+    """The whole text."""
+    plan, totals, verdict = results.plan, results.totals, results.verdict
     about = f"{plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
     table = [
         "| system | verdict | runs that failed | what happened |",
@@ -27,9 +21,8 @@ def of_campaign(folder: Path) -> str:
     ]
     parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
     parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
-    names = {system.target: system.name for system in verdict.systems}
-    parts += [text(f"{names[target]}: {known.sentence}") for target, known in known_errors(folder, verdict).items()]
-    parts += map(_failure, details(folder, totals, verdict))
+    parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
+    parts += map(_failure, results.failures)
     if verdict.doubts:
         parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
     if totals.repeats:

@@ -11,6 +11,7 @@ an expected failure never hides the same failure in a target that does not expec
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Self
 
 import msgspec
 
@@ -23,7 +24,7 @@ from onethrone.checker.results import DATA_FAULT, Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.coverage import Coverage, add_counts
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.common import files
@@ -156,17 +157,59 @@ class JobProblem(msgspec.Struct, omit_defaults=True):
     log: str = ""
 
 
-class JobOutcome(msgspec.Struct, omit_defaults=True):
-    """What a job leaves to be counted: `outcome.json`."""
+class Tally(msgspec.Struct, omit_defaults=True):
+    """What adds up over any set of runs: those of a job, of a target, or of the whole campaign."""
 
     valid: RunsOfJob = 0
     invalid: RunsOfJob = 0
     unknown: RunsOfJob = 0
     aborted: RunsOfJob = msgspec.field(default=0, name="cut")
+    seconds: Measure = 0.0
+    """Total length of the runs; simulated time in the simulator."""
+    ops: Amount = 0
+    bytes: Amount = 0
+    """Size of their folders."""
     groups: dict[str, RunsOfJob] = {}
     """Runs that broke a promise, by the key of their signature."""
+    checked: dict[str, RunsOfJob] = {}
+    """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
+    longest: LongestTimes = LongestTimes()
+    """Of the runs without a planted bug."""
+    limited: Limited = Limited()
+    damaged: Damaged = Damaged()
+
+    @property
+    def runs(self) -> int:
+        return self.completed + self.aborted
+
+    @property
+    def completed(self) -> int:
+        """The number of runs that have a verdict: all but the aborted ones."""
+        return self.valid + self.invalid + self.unknown
+
+    @property
+    def word(self) -> str:
+        """The verdict of a single run."""
+        return next((word for word in ("invalid", "unknown", "aborted", "valid") if getattr(self, word)), "unknown")
+
+    @property
+    def remarks(self) -> str:
+        """Sentences on what is shown, and is no failure; or nothing."""
+        return " ".join(filter(None, [self.limited.sentence, self.damaged.sentence]))
+
+    def add(self, other: Self) -> None:
+        for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
+            setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.longest |= other.longest
+        add_counts(self.groups, other.groups)
+        add_counts(self.checked, other.checked)
+
+
+class JobOutcome(Tally):
+    """What a job leaves to be counted: `outcome.json`."""
+
     failures: list[Failure] = []
-    """The first of them."""
+    """The first of the runs that broke a promise."""
     unknowns: list[JobProblem] = []
     harness: list[JobProblem] = []
     """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
@@ -176,27 +219,12 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     system: str = ""
     """Of a run on hosts, with its version if the history has one."""
     words: Vocabulary = ZAB
-    seconds: Measure = 0.0
-    """Total length of the runs; simulated time in the simulator."""
-    ops: Amount = 0
-    bytes: Amount = 0
-    """Size of the job's folder."""
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    longest: LongestTimes = LongestTimes()
-    """Of the runs without a planted bug."""
-    checked: dict[str, RunsOfJob] = {}
-    """Promise -> number of valid runs that judged and tested it."""
     coverage_points: dict[str, Amount] = msgspec.field(default_factory=dict, name="marks")
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers of a run on hosts themselves reported as wrong."""
     repeat: bool = False
     """The run is unknown because of its hosts, so it is to be repeated."""
-    limited: Limited = Limited()
-    damaged: Damaged = Damaged()
-
-    @property
-    def runs(self) -> int:
-        return self.valid + self.invalid + self.unknown + self.aborted
 
     def judged(self, valid: Valid, *, aborted: bool = False) -> None:
         """Count a run with this verdict."""
@@ -219,9 +247,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
         self.groups[key] = self.groups.get(key, 0) + 1
         self.failures.append(failure)
 
-    def add(self, other: JobOutcome) -> None:
-        for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes"):
-            setattr(self, name, getattr(self, name) + getattr(other, name))
+    def add(self, other: Self) -> None:
         for failure in other.failures:
             if len(self.failures) < LISTED_MAX or failure.folder or failure.signature.key not in self.groups:
                 self.failures.append(failure)
@@ -229,12 +255,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
             problems = getattr(self, name)
             problems += getattr(other, name)[: LISTED_MAX - len(problems)]
         self.coverage.add(other.coverage)
-        self.longest |= other.longest
-        self.damaged += other.damaged
-        for name in ("coverage_points", "groups", "checked"):
-            counts = getattr(self, name)
-            for key, count in getattr(other, name).items():
-                counts[key] = counts.get(key, 0) + count
+        add_counts(self.coverage_points, other.coverage_points)
+        super().add(other)
 
 
 def save(outcome: JobOutcome, folder: Path) -> None:

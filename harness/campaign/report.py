@@ -1,29 +1,24 @@
 """The report of a campaign: `report.html`, `summary.json` and `junit.xml` in its folder.
 
-All three are built from `harness.campaign.metrics` and replaced atomically, so you can read them while it runs.
+All three are views of `harness.campaign.results`, and are replaced atomically, so you can read them while it runs.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.campaign import failure_details, figures, host_run, junit, metrics, summary_file
+from onethrone.harness.campaign import failure_details, figures, host_run, junit, summary_file
 from onethrone.harness.campaign.by_system import WHERE, SystemResult
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.failure_details import FailureDetails
 from onethrone.harness.campaign.journal import HOSTS
-from onethrone.harness.campaign.metrics import CampaignMetrics
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.results import CampaignResults, read
 from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.campaign.totals import TIME_UP
-from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.standalone_page import StandalonePage
@@ -58,53 +53,38 @@ class SystemView(NamedTuple):
 
 def write(campaign: Path) -> None:
     """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
-    plan = read_plan(campaign / PLAN)
-    results = metrics.read(campaign)
-    verdict = decide(plan, results.totals)
-    failures = failure_details.details(campaign, results.totals, verdict)
-    summary = summary_file.summary(campaign, plan, results, verdict, failures)
-    page = _PAGE.render(_view(campaign, plan, results, verdict, failures, summary))
+    results = read(campaign)
+    summary = summary_file.summary(results)
+    page = _PAGE.render(_view(results, summary))
     files.write_atomically(campaign / "report.html", page.encode("utf-8", errors="replace"))
     files.write_atomically(
         campaign / "summary.json", msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n"
     )
-    files.write_atomically(campaign / "junit.xml", junit.junit(results, plan))
+    files.write_atomically(campaign / "junit.xml", junit.junit(results))
 
 
-def _view(
-    campaign: Path,
-    plan: CampaignPlan,
-    results: CampaignMetrics,
-    verdict: CampaignVerdict,
-    failures: Sequence[FailureDetails],
-    summary: dict[str, Any],
-) -> dict[str, Any]:
+def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
     """The data of the page: the summary, and what is only drawn."""
+    campaign, verdict = results.folder, results.verdict
     return summary | {
         "verdict": verdict,
-        "systems": [_system(campaign, plan, results, verdict, system, summary) for system in verdict.systems],
-        "failures": failures,
-        "names": {system.target: system.name for system in verdict.systems},
-        "known_errors": failure_details.known_errors(campaign, verdict),
+        "systems": [_system(results, system, summary) for system in verdict.systems],
+        "failures": results.failures,
+        "names": results.names,
+        "known_errors": results.known_errors,
         "where": WHERE,
         "time_up": TIME_UP,
         "time_axis": figures.time_axis(results),
         "charted": results.totals.overall.runs > CHARTED_MIN,
-        "rows": results.aggregate.rows[::-1],
+        "rows": results.outcomes.rows[::-1],
         "resume": shlex.join(["onethrone", "campaign", "--resume", str(campaign)]),
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
     }
 
 
-def _system(
-    campaign: Path,
-    plan: CampaignPlan,
-    results: CampaignMetrics,
-    verdict: CampaignVerdict,
-    system: SystemResult,
-    summary: dict[str, Any],
-) -> SystemView:
-    total = results.aggregate.of(system.backend, system.target)
+def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
+    campaign, plan, verdict = results.folder, results.plan, results.verdict
+    total = results.outcomes.of(system.backend, system.target)
     covered, words = total.coverage, total.words
     cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if failure.target == system.target)
     slowest = [
@@ -126,16 +106,17 @@ def _system(
         figures.by_target(covered, words),
         figures.by_state(covered, words),
         figures.untried(covered, msgspec.structs.replace(plan, targets=targets).kinds(), words),
-        _longest_runs(campaign, results, system),
+        _longest_runs(results, system),
         failure_details.kept(campaign, system.counts.limited.folder),
     )
 
 
-def _longest_runs(campaign: Path, results: CampaignMetrics, system: SystemResult) -> dict[str, str]:
+def _longest_runs(results: CampaignResults, system: SystemResult) -> dict[str, str]:
+    campaign = results.folder
     jobs = {
         name: job
-        for _, job, counts in reversed(results.timeline)  # the first of equals, which retention keeps
-        if job.backend == system.backend == HOSTS and job.target == system.target
+        for _, job, counts in reversed(results.counted)  # the first of equals, which retention keeps
+        if job.backend == system.backend == HOSTS and job.target == system.target and not job.canary
         for name, time_s in msgspec.structs.asdict(counts.longest).items()
         if time_s and time_s == getattr(system.counts.longest, name)
     }

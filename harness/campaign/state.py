@@ -27,7 +27,6 @@ from onethrone.harness.campaign.totals import (
     FailureGroup,
     FollowUp,
     PendingJob,
-    RunCounts,
     Totals,
     quantity,
     read_totals,
@@ -178,23 +177,7 @@ class CampaignState:
     # ---- counting --------------------------------------------------------------------------------------------------
 
     def count(self, job: Job, outcome: JobOutcome) -> None:
-        groups = self.totals.groups
-        runs = RunCounts(
-            outcome.valid, outcome.invalid, outcome.unknown, outcome.aborted, len(outcome.harness), outcome.seconds,
-            outcome.ops, outcome.bytes, outcome.groups,
-            with_errors=int(bool(outcome.reported_errors)), longest=outcome.longest, checked=outcome.checked,
-            limited=outcome.limited, damaged=outcome.damaged,
-        )  # fmt: skip
-        if not job.canary:
-            runs.system, runs.notable = outcome.system, self.totals.notable(job, outcome.failures)
-        if outcome.repeat:
-            runs.repeat = [*outcome.harness, *outcome.unknowns][0].why
-        for failure in outcome.failures if not job.canary else ():
-            key = failure.signature.key
-            if key not in groups and key not in {f.signature.key for f in runs.new}:
-                runs.new.append(failure)
-            if failure.folder:
-                runs.saved.setdefault(key, []).append(failure.folder)
+        groups, runs = self.totals.groups, self.totals.record_of(job, outcome)
         self.append("count", id=job.id, runs=msgspec.to_builtins(runs))
         self.counted = True
         self._log_outcome(job, outcome)
@@ -220,17 +203,8 @@ class CampaignState:
         label = f"canary {job.bug}" if job.canary else f"{label}, bug {job.bug}" if job.bug else label
         if job.kind == "hosts":
             problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
-            verdict = (
-                "invalid"
-                if outcome.invalid
-                else "valid"
-                if outcome.valid
-                else "aborted"
-                if outcome.aborted
-                else "unknown"
-            )
             label += f", repeats {job.repeats}" if job.repeats else ""
-            verdict += " because of its hosts, so it is repeated" if outcome.repeat else ""
+            verdict = outcome.word + (" because of its hosts, so it is repeated" if outcome.repeat else "")
             self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
         else:
             counts = ((outcome.valid, "valid"), (outcome.invalid, "invalid"), (outcome.unknown, "unknown"))

@@ -7,7 +7,6 @@ never mixed: `without_leader` and `elections` are null for a backend on which se
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -15,13 +14,14 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.harness.campaign import coverage, metrics
+from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.failure_details import FailureDetails
 from onethrone.harness.campaign.journal import BACKENDS
-from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.outcome_sum import OutcomeSum, RunProblem
 from onethrone.harness.campaign.plan import CampaignPlan, simulator_settings
+from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.common import files
@@ -31,21 +31,16 @@ from onethrone.harness.results import version
 from onethrone.harness.simulator import coverage_points
 
 
-def summary(
-    campaign: Path,
-    plan: CampaignPlan,
-    results: CampaignMetrics,
-    verdict: CampaignVerdict,
-    failures: Sequence[FailureDetails],
-) -> dict[str, Any]:
+def summary(results: CampaignResults) -> dict[str, Any]:
     """The object in `summary.json`."""
-    totals, aggregate = results.totals, results.aggregate
+    campaign, plan, verdict = results.folder, results.plan, results.verdict
+    totals, aggregate = results.totals, results.outcomes
     return {
         "valid": verdict.valid,
         "summary": verdict.sentence,
         "doubts": list(verdict.doubts),
         "by_system": [system_fields(system) | _measured(aggregate, system) for system in verdict.systems],
-        "failures": [failure_fields(each.failure) | _advice(each) for each in failures],
+        "failures": [failure_fields(each.failure) | _advice(each) for each in results.failures],
         "name": plan.name,
         "campaign": str(campaign),
         "program": version.full(),
@@ -121,7 +116,7 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
     }
 
 
-def _measured(aggregate: metrics.OutcomeSum, system: SystemResult) -> dict[str, Any]:
+def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
     covered = aggregate.of(system.backend, system.target).coverage
     return {
         "faults": covered.verified(),
@@ -132,7 +127,7 @@ def _measured(aggregate: metrics.OutcomeSum, system: SystemResult) -> dict[str, 
     }
 
 
-def _times(aggregate: metrics.OutcomeSum) -> dict[str, Any]:
+def _times(aggregate: OutcomeSum) -> dict[str, Any]:
     measured = [total for total in aggregate.by_system if total.coverage.elections]
     backends = [total.backend for total in measured]
     only = dict.fromkeys(BACKENDS, Coverage())
@@ -153,9 +148,9 @@ def _distribution(times: Histogram | None) -> dict[str, Any] | None:
     return {"count": times.count, **{name: round(ms, 1) for name, ms in lengths.items()}}
 
 
-def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.OutcomeSum) -> dict[str, Any]:
+def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str, Any]:
     return {
-        "runs": {backend: _counts(_of_backend(totals.by_target, backend)) for backend in BACKENDS},
+        "runs": {backend: _counts(totals.of(backend=backend)) for backend in BACKENDS},
         "canary": {
             backend: {"bug": plan.canary.bug, "runs": stats.runs, "found": stats.detected}
             for backend, stats in sorted(totals.canary.items())
@@ -186,7 +181,7 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: metrics.OutcomeSum) -> 
     }
 
 
-def _reported_errors(aggregate: metrics.OutcomeSum) -> list[dict[str, Any]]:
+def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
     return [
         {
             "target": error.target,
@@ -203,12 +198,9 @@ def _reported_errors(aggregate: metrics.OutcomeSum) -> list[dict[str, Any]]:
     ]
 
 
-def _covered(aggregate: metrics.OutcomeSum, kinds: list[str]) -> dict[str, Any]:
+def _covered(aggregate: OutcomeSum, kinds: list[str]) -> dict[str, Any]:
     """The coverage of the whole campaign."""
-    both, by_backend = Coverage(), {backend: Coverage() for backend in BACKENDS}
-    for total in aggregate.by_system:
-        both.add(total.coverage)
-        by_backend[total.backend].add(total.coverage)
+    both, by_backend = aggregate.coverage(), {backend: aggregate.coverage(backend) for backend in BACKENDS}
     faults, victims, _ = coverage.reachable(kinds)
     points = aggregate.coverage_points
     return {
@@ -289,15 +281,7 @@ def _counts(counts: RunCounts) -> dict[str, Any]:
     return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
 
 
-def _of_backend(by: dict[tuple[str, str, str], RunCounts], backend: str) -> RunCounts:
-    total = RunCounts()
-    for key, counts in by.items():
-        if key[0] == backend:
-            total.add(counts)
-    return total
-
-
-def _problem(problem: metrics.RunProblem) -> dict[str, Any]:
+def _problem(problem: RunProblem) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(problem)
     return fields | {"at": time_of_day(problem.at), "why": visible(problem.why.strip())}
 

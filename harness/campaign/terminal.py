@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 from onethrone.harness.campaign import by_system
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import Totals
-from onethrone.harness.campaign.verdict import CampaignVerdict
+from onethrone.harness.common.columns import aligned
+
+if TYPE_CHECKING:  # the controller reads no runs
+    from onethrone.harness.campaign.results import CampaignResults
 
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures in the result."""
@@ -48,22 +51,19 @@ def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
         times = (f"{s:.1f} s" if s else "" for s in (longest.leaderless_s, longest.wait_s, longest.without_write_s))
         rows.append((system.word, system.name, str(system.rate) if system.rate.runs else "no runs", *times))
     columns = [column for column in zip(*rows, strict=True) if any(column[len(_HEADINGS) :])]
-    padded = [[cell.ljust(max(map(len, column))) for cell in column] for column in columns]
-    return ["  ".join(["", *row]).rstrip() for row in zip(*padded, strict=True) if "".join(row).strip()]
+    return [f"  {line}" for line in aligned(list(zip(*columns, strict=True))) if line] if columns else []
 
 
-def result(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> str:
+def result(results: CampaignResults) -> str:
     """The verdict, a line for each system, and each failure with its first command."""
-    from onethrone.harness.campaign.failure_details import details, known_errors  # the controller reads no runs
-
+    verdict = results.verdict
     lines = [verdict.sentence, "", *_table(verdict.systems)]
     if valid := [system for system in verdict.systems if system.checked]:
         lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
     if remarkable := [system for system in verdict.systems if system.counts.remarks]:
         lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
-    names = {system.target: system.name for system in verdict.systems}
-    lines += [f"\n{names[target]}: {finding.sentence}" for target, finding in known_errors(campaign, verdict).items()]
-    for about in details(campaign, totals, verdict)[:SHOWN_MAX]:
+    lines += [f"\n{results.names[target]}: {finding.sentence}" for target, finding in results.known_errors.items()]
+    for about in results.failures[:SHOWN_MAX]:
         failure = about.failure
         facts = [about.why, about.finding.sentence if about.finding else "", about.shrink]
         facts += [f"{step.label}: {step.command}" for step in about.steps[:1]]

@@ -6,17 +6,16 @@ totals into a verdict.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple, Self
 
 import msgspec
 
-from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
-from onethrone.harness.campaign.outcome import Damaged, Failure, Limited
+from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -26,58 +25,36 @@ GAP_S = 120.0
 """A longer gap in the journal means that no controller ran: a live one writes at least once a minute."""
 
 
-class RunCounts(msgspec.Struct, omit_defaults=True):
+class RunCounts(Tally):
     """The journal's record of a counted run or batch, or a sum of such records."""
 
-    valid: RunsOfJob = 0
-    invalid: RunsOfJob = 0
-    unknown: RunsOfJob = 0
-    aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     harness: RunsOfJob = 0
     """Number of runs in which the harness failed."""
-    seconds: Measure = 0.0
-    ops: Amount = 0
-    bytes: Amount = 0
-    groups: dict[str, RunsOfJob] = {}
-    new: list[Failure] = []
+    with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
+    """Number of runs whose servers reported errors."""
+    new: list[Failure] = msgspec.field(default_factory=list)
     """The first failure of each new group."""
     saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
     """Group -> folders of its saved runs."""
-    with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
-    """Number of runs whose servers reported errors."""
     repeat: str = ""
     """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
-    longest: LongestTimes = LongestTimes()
-    notable: list[Failure] = []
+    notable: list[Failure] = msgspec.field(default_factory=list)
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
-    checked: dict[str, RunsOfJob] = {}
-    """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
-    limited: Limited = Limited()
-    damaged: Damaged = Damaged()
 
-    @property
-    def remarks(self) -> str:
-        """Sentences on what is shown, and is no failure; or nothing."""
-        return " ".join(filter(None, [self.limited.sentence, self.damaged.sentence]))
+    def add(self, other: Self) -> None:
+        self.harness += other.harness
+        self.with_errors += other.with_errors
+        super().add(other)
 
-    @property
-    def runs(self) -> int:
-        return self.valid + self.invalid + self.unknown + self.aborted
 
-    @property
-    def word(self) -> str:
-        """The verdict of a single run."""
-        return next((word for word in ("invalid", "unknown", "aborted", "valid") if getattr(self, word)), "unknown")
+class CountedJob(NamedTuple):
+    """A run or a batch, and the Unix time at which it was counted."""
 
-    def add(self, other: RunCounts) -> None:
-        for name in ("valid", "invalid", "unknown", "aborted", "harness", "with_errors", "seconds", "ops", "bytes"):
-            setattr(self, name, getattr(self, name) + getattr(other, name))
-        self.longest |= other.longest
-        self.limited += other.limited
-        self.damaged += other.damaged
-        self.checked = self.checked | {name: self.checked.get(name, 0) + n for name, n in other.checked.items()}
+    at: float
+    job: Job
+    runs: RunCounts
 
 
 class Occurrences(msgspec.Struct):
@@ -152,7 +129,7 @@ class CanaryStats(msgspec.Struct):
     def add(self, runs: RunCounts) -> None:
         """Count a job of the canary."""
         self.harness += runs.harness
-        self.runs += runs.runs - runs.aborted - runs.harness
+        self.runs += runs.completed - runs.harness
         self.detected += runs.invalid
         self.failing = 0 if runs.invalid else self.failing + runs.harness
         self.since = 0 if runs.invalid else self.since
@@ -224,7 +201,9 @@ class JournalError(ValueError):
 class Totals:
     """The sums of a journal.  Feed it every entry, in order."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
+        """`on_count` receives each run and batch, for a reader that needs more than their sums."""
+        self._on_count = on_count
         self.overall = RunCounts()
         self.by_target: dict[tuple[str, str, str], RunCounts] = {}
         """By backend, target and fault set."""
@@ -284,15 +263,17 @@ class Totals:
         if kind == "plan":
             self._plan(job_of(entry))
         elif kind == "begin":
-            self.pending_job(entry).started = True
+            self._pending_job(entry).started = True
         elif kind == "end":
-            pending = self.pending_job(entry)
+            pending = self._pending_job(entry)
             pending.exited, pending.code, pending.why = True, entry["code"], entry["why"]
         elif kind == "count":
-            job = self.pending_job(entry).job
+            job = self._pending_job(entry).job
             del self.pending[job.id]
             if job.is_run:
-                self._count(job, msgspec.convert(entry["runs"], RunCounts), at)
+                runs = msgspec.convert(entry["runs"], RunCounts)
+                self._count(job, runs, at)
+                self._on_count(CountedJob(at, job, runs))
             elif group := self.group(job.group):
                 self.overall.bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
                 group.follow_ups[job.kind] = entry["said"]
@@ -302,7 +283,7 @@ class Totals:
             del self.passing[entry["id"]]
             self.overall.bytes -= entry["bytes"]
 
-    def pending_job(self, entry: dict[str, Any]) -> PendingJob:
+    def _pending_job(self, entry: dict[str, Any]) -> PendingJob:
         """The job that an entry is about.  Raises JournalError."""
         name = entry["id"]
         if name not in self.pending:
@@ -328,7 +309,7 @@ class Totals:
         if job.canary:
             canary.add(runs)
             return
-        worker.judged += max(0, runs.runs - runs.aborted - runs.harness)
+        worker.judged += max(0, runs.completed - runs.harness)
         canary.since += runs.runs
         if job.bug:
             self.planted[job.target] = job.bug
@@ -367,7 +348,24 @@ class Totals:
                     seed = group.failure.seed if first else job.seed
                     seen.notable.append(msgspec.structs.replace(group.failure, folder=folder, seed=seed))
 
-    def notable(self, job: Job, failures: Iterable[Failure]) -> list[Failure]:
+    def record_of(self, job: Job, outcome: JobOutcome) -> RunCounts:
+        """What the journal has to record of a job that is counted next."""
+        runs = RunCounts(**{name: getattr(outcome, name) for name in Tally.__struct_fields__})
+        runs.harness, runs.with_errors = len(outcome.harness), int(bool(outcome.reported_errors))
+        if outcome.repeat:
+            runs.repeat = [*outcome.harness, *outcome.unknowns][0].why
+        if job.canary:
+            return runs
+        runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        for failure in outcome.failures:
+            key = failure.signature.key
+            if key not in self.groups and key not in {new.signature.key for new in runs.new}:
+                runs.new.append(failure)
+            if failure.folder:
+                runs.saved.setdefault(key, []).append(failure.folder)
+        return runs
+
+    def _notable(self, job: Job, failures: Iterable[Failure]) -> list[Failure]:
         """Those failures of a job that belong in `RunCounts.notable`.  An unsaved one must not hide a saved one."""
         known = {
             (key, code, bool(failure.folder))
@@ -393,6 +391,14 @@ class Totals:
             counts.unknown -= repeat.first.unknown
             counts.harness -= repeat.first.harness
 
+    def of(self, *, backend: str | None = None, target: str | None = None) -> RunCounts:
+        """The sum of the runs on this backend, and of this target.  None stands for all."""
+        total = RunCounts()
+        for (its_backend, its_target, _), runs in self.by_target.items():
+            if backend in (None, its_backend) and target in (None, its_target):
+                total.add(runs)
+        return total
+
     def has_pending(self, group: FailureGroup) -> bool:
         """Whether a follow-up of this group is waiting or in progress."""
         return any(pending.job.group == group.id for pending in self.pending.values())
@@ -410,12 +416,12 @@ def quantity(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {noun}"
 
 
-def read_totals(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Totals:
+def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _: None) -> Totals:
     """Add up the journal in a campaign's folder.  Raises UsageError that names the first inconsistent line."""
-    totals = Totals()
+    totals = Totals(on_count)
     line = 0
     try:
-        for line, entry in enumerate(entries if entries is not None else journal.read(folder), 1):  # noqa: B007
+        for line, entry in enumerate(journal.read(folder), 1):  # noqa: B007
             msgspec.convert(entry, _EntryFields)
             totals.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:

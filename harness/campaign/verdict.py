@@ -26,7 +26,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import Summary, append_sentences
 from onethrone.harness.campaign import by_system
-from onethrone.harness.campaign.by_system import WHERE, SystemFailure, SystemResult, judged
+from onethrone.harness.campaign.by_system import WHERE, SystemFailure, SystemResult
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import TIME_UP, CanaryStats, FailureGroup, Totals, WorkerStats, quantity
@@ -164,11 +164,10 @@ def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
 
 def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
     for target in plan.targets:
-        counts = [counts for key, counts in totals.by_target.items() if key[1] == target.name]
-        runs = sum(counts.runs - counts.aborted for counts in counts)
-        if any(counts.invalid for counts in counts):
+        counts = totals.of(target=target.name)
+        if counts.invalid:
             continue
-        bug = totals.planted.get(target.name)
+        runs, bug = counts.completed, totals.planted.get(target.name)
         if bug and runs:
             yield f"bug {bug!r}, planted by target {target.name!r}, was not found in {quantity(runs, 'run')}"
         elif target.name in expected:
@@ -196,7 +195,7 @@ def _summary(
     expected: frozenset[str],
 ) -> Summary:
     """The headline is about the worst system.  The details name the others."""
-    held = _list([_runs_of(system, judged(system.counts)) for system in systems if system.word == "valid"])
+    held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "valid"])
     as_expected = _list([_runs_of(system, system.counts.invalid) for system in systems if system.word == "expected"])
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
     errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])

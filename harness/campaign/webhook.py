@@ -23,8 +23,6 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, VIOLATION, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import read_totals
-from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.series.child import ChildProcess, exit_reason
 
 PAUSES_S = (1.0, 5.0)
@@ -66,10 +64,11 @@ def send(campaign: Path, event: str) -> int:
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
     """The JSON body of the request.  Raises UsageError."""
-    from onethrone.harness.campaign.summary_file import failure_fields, system_fields  # the controller stays small
+    from onethrone.harness.campaign.results import read  # the controller stays small
+    from onethrone.harness.campaign.summary_file import failure_fields, system_fields
 
-    plan, totals = read_plan(campaign / PLAN), read_totals(campaign)
-    verdict = decide(plan, totals)
+    results = read(campaign)
+    plan, totals, verdict = results.plan, results.totals, results.verdict
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
         first = next((failure for failure in verdict.failures if not failure.expected), None)

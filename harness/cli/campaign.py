@@ -24,8 +24,7 @@ from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
-from onethrone.harness.campaign.totals import Totals, read_totals
-from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli import lease_options
 from onethrone.harness.cli.compile import suggest_compiling
@@ -352,28 +351,28 @@ def _run_session(
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):
-        totals = session.run()
-    verdict = decide(plan, totals)
-    return _print(folder, totals, verdict, _result(folder, verdict), as_json)
+        session.run()
+    return print_results(folder, as_json, _summary(folder))
 
 
-def check_campaign(folder: Path, as_json: bool) -> int:
-    """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError."""
-    plan, totals = plans.read(folder / PLAN), read_totals(folder)
-    verdict = decide(plan, totals)
-    return _print(folder, totals, verdict, _essentials(folder, verdict), as_json)
+def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = None) -> int:
+    """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError.
 
+    Args:
+        summary: More fields for `--json`.
+    """
+    from onethrone.harness.campaign.results import read  # only now: the controller stays small
 
-def _print(folder: Path, totals: Totals, verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> int:
+    results, report = read(folder), str(folder / "report.html")
+    text = results.verdict.sentence
     if as_json:
-        click.echo(json.dumps(result))
+        paths = {"campaign": str(folder), "folder": str(folder), "report": report}
+        click.echo(json.dumps((summary or {}) | {"valid": results.verdict.valid, "summary": text, **paths}))
     else:
-        text = verdict.sentence
         with warn_on_error(f"{folder}: the failures cannot be described"):
-            text = terminal.result(folder, totals, verdict)
-        click.echo(text)
-        click.echo(result["report"])
-    return verdict.exit_code
+            text = terminal.result(results)
+        click.echo(f"{text}\n{report}")
+    return results.verdict.exit_code
 
 
 def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
@@ -389,8 +388,8 @@ def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
         )
 
 
-def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
-    """What `--json` prints: summary.json, if it could be written, or what the journal says."""
+def _summary(folder: Path) -> dict[str, Any]:
+    """The content of summary.json.  Warns if the session could not write it at its end."""
     result: dict[str, Any] = {}
     try:
         result = json.loads((folder / "summary.json").read_bytes())
@@ -399,12 +398,7 @@ def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
         written = False
     if not written:  # what is there was written while the campaign ran
         print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)
-    return result | _essentials(folder, verdict)
-
-
-def _essentials(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
-    paths = {"campaign": str(folder), "folder": str(folder), "report": str(folder / "report.html")}
-    return {"valid": verdict.valid, "summary": verdict.sentence, **paths}
+    return result
 
 
 def _init(options: _Options) -> int:

@@ -53,14 +53,15 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
     Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
     """
     if is_campaign(path):
-        from onethrone.harness.campaign import junit, markdown
-        from onethrone.harness.cli.campaign import check_campaign
+        from onethrone.harness.campaign import junit, markdown, results
+        from onethrone.harness.cli.campaign import print_results
 
         if promises:
             raise UsageError("a campaign is not checked again", where="--promise", remedy="Give one of its runs.")
-        code = check_campaign(resolve(path), as_json)
+        code = print_results(resolve(path), as_json)
         if ci:
-            ci.write(junit.of_campaign(resolve(path)), markdown.of_campaign(resolve(path)))
+            campaign = results.read(resolve(path))
+            ci.write(junit.junit(campaign), markdown.markdown(campaign))
         sys.exit(code)
     try:
         verdict = check_with_progress(path, promises, trusted, run_custom=True)

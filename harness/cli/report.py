@@ -128,10 +128,11 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
 
 
 def _render(path: Path, form: str) -> str:
-    from onethrone.harness.campaign import junit, markdown
+    from onethrone.harness.campaign import junit, markdown, results
 
     if folders.is_campaign(path):
-        return junit.of_campaign(path).decode() if form == "junit" else markdown.of_campaign(path)
+        campaign = results.read(path)
+        return junit.junit(campaign).decode() if form == "junit" else markdown.markdown(campaign)
     verdict = check_with_progress(path)
     if form == "junit":
         return run_junit(folders.resolve(path), verdict).decode()

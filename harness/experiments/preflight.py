@@ -27,6 +27,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.common.columns import aligned
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments import lease_preflight
 from onethrone.harness.experiments.failover import report
@@ -317,9 +318,9 @@ def table(preflight: Preflight) -> str:
         [
             headline.rstrip(),
             "",
-            *_aligned([("promise", "held", ""), *promises]),
+            *aligned([("promise", "held", ""), *promises]),
             "",
-            *_aligned([("fault", *columns, ""), *faults]),
+            *aligned([("fault", *columns, ""), *faults]),
         ]
     )
 
@@ -334,8 +335,3 @@ def _remark(cost: FaultCost) -> str:
         "unknown": "the next fault came too early, or reports are missing",
     }
     return cost.why or remarks.get(cost.outcome, cost.outcome)
-
-
-def _aligned(rows: list[tuple[str, ...]]) -> list[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]

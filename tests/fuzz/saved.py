@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign import metrics
+from onethrone.harness.campaign import outcome_sum, results
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.experiments.failover import schedules
@@ -24,7 +24,7 @@ RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"
 """The only run of the measurement."""
 OUTCOME = "runs/h00002/outcome.json"
-SUM = metrics.CACHE
+SUM = outcome_sum.CACHE
 
 _PLAN = Plan(name="1-onethrone", hosts=HostsPlan(make="lab:3"))
 
@@ -37,7 +37,7 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(campaign / name, folder / "night" / name)
-    metrics.read(folder / "night")  # it saves SUM
+    outcome_sum.of(folder / "night", results.read(folder / "night").counted)  # it saves SUM
 
 
 def _measurement(folder: Path) -> None:

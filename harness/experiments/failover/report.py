@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 from onethrone.checker.plural import plural
+from onethrone.harness.common.columns import aligned
 from onethrone.harness.experiments.failover.metrics import (
     Comparison,
     Distribution,
@@ -95,7 +96,8 @@ def change(sample: Comparison) -> str:
 def table(failover: Failover) -> str:
     """Everything for the terminal."""
     lines = [headline(failover) + ".", ""]
-    lines += _aligned([("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", ""), *_rows(failover)])
+    headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
+    lines += aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
     lines += [f"{run.run}: {run.summary}" for run in failover.broken]
     if failover.compared is not None:
@@ -124,18 +126,6 @@ def _numbers(distribution: Distribution | None) -> tuple[str, ...]:
         distribution.max_ms,
     )
     return str(distribution.rounds), *map(duration, durations)
-
-
-def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Columns of words to the left, those of numbers to the right."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return [
-        "  ".join(
-            cell.rjust(width) if 3 <= column < 9 else cell.ljust(width)
-            for column, (cell, width) in enumerate(zip(row, widths, strict=True))
-        ).rstrip()
-        for row in rows
-    ]
 
 
 LOW_MS = 10.0

@@ -21,6 +21,7 @@ from onethrone.harness.campaign.failure_details import kept
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import PLAN, Target, read
+from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.totals import read_totals
 from tests.support.campaign_folders import counted_campaign, failing
 from tests.support.outputs import command, texts
@@ -72,7 +73,7 @@ def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_damag
         "json": summary["summary"],
         "page": texts('<span id="verdict">.*?</span>', (night / "report.html").read_text())[0],
         "terminal": command(capsys, "check", night)[1],
-        "markdown": markdown.of_campaign(night).removeprefix("## "),
+        "markdown": markdown.markdown(read_results(night)).removeprefix("## "),
         "junit": next(ET.parse(night / "junit.xml").iter("failure")).attrib["message"],
         "webhook": webhook.body(night, "end")["summary"],
     }
@@ -161,7 +162,7 @@ def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
     night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     report.write(night)
     page = (night / "report.html").read_text()
-    for output in (page, command(capsys, "check", night)[1], markdown.of_campaign(night)):
+    for output in (page, command(capsys, "check", night)[1], markdown.markdown(read_results(night))):
         assert "stepping-down (tested in 1 of 2 runs). Not checked: epochs, votes" in output
         assert ("Lost writes were not checked for etcd 3.4.23." in output) is not with_client
     assert 'id="time"' not in page

@@ -68,13 +68,13 @@ class SampleCampaign:
             found.invalid,
             found.unknown,
             found.aborted,
-            len(found.harness),
             found.seconds,
             found.ops,
             found.bytes,
             found.groups,
-            found.failures,
-            {f.signature.key: [f.folder] for f in found.failures if f.folder},
+            harness=len(found.harness),
+            new=found.failures,
+            saved={f.signature.key: [f.folder] for f in found.failures if f.folder},
         )
         self.journal.write("count", id=id_, runs=msgspec.to_builtins(runs))
 

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import coverage, host_run, journal, metrics, outcome, totals
+from onethrone.harness.campaign import coverage, host_run, journal, outcome, outcome_sum, results, totals
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
@@ -365,6 +365,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
 
 
 def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_is_lost(tmp_path: Path) -> None:
+    (tmp_path / "campaign.toml").write_text(CampaignPlan().to_toml())
     state = CampaignJournal(tmp_path)
     state.write("session", pid=1, length_s=9)
     for number in (1, 2):
@@ -373,28 +374,27 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
         folder.mkdir(parents=True)
         outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
         write_run(state, job, valid=1)
-        once = metrics.read(tmp_path).aggregate
+        once = results.read(tmp_path).outcomes
         assert once.of(SIMULATOR, "plain").coverage.faults == {"kill": {"leader": 2 * number}}
-    assert metrics.read(tmp_path).aggregate == once
-    (tmp_path / metrics.CACHE).write_text("{")
-    assert metrics.read(tmp_path).aggregate == once
+    assert results.read(tmp_path).outcomes == once
+    (tmp_path / outcome_sum.CACHE).write_text("{")
+    assert results.read(tmp_path).outcomes == once
     assert once.of(HOSTS, "plain").coverage == Coverage()
 
 
 def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_and_target(tmp_path: Path) -> None:
-    from onethrone.harness.campaign import batch, metrics, plan, summary_file
+    from onethrone.harness.campaign import batch, plan, summary_file
     from onethrone.harness.campaign.journal import Job
     from onethrone.harness.campaign.totals import Totals
-    from onethrone.harness.campaign.verdict import decide
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.source_run import load_source_run
 
     kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
     job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = metrics.CampaignMetrics(Totals(), metrics.OutcomeSum(), [])
-    total.aggregate.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
-    row = summary_file.summary(tmp_path, kills, total, decide(kills, Totals()), [])["slowest"][0]
+    total = results.CampaignResults(tmp_path, kills, Totals(), [])
+    total.outcomes.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
+    row = summary_file.summary(total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
     assert row["rerun"] == f"onethrone simulate --schedule {folder}"
     again = load_source_run(folder)
@@ -404,6 +404,6 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     )
     assert batch.coverage_of(run, job) == outcome.coverage
     shutil.rmtree(folder)
-    for election in total.aggregate.of(SIMULATOR, "plain").coverage.slowest:
+    for election in total.outcomes.of(SIMULATOR, "plain").coverage.slowest:
         election.drawn = 0  # as in a campaign of version 0.2, whose seeds drew other faults
-    assert summary_file.summary(tmp_path, kills, total, decide(kills, Totals()), [])["slowest"][0]["rerun"] == ""
+    assert summary_file.summary(total)["slowest"][0]["rerun"] == ""

@@ -16,6 +16,7 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.journal import SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
+from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.campaign.verdict import decide
@@ -110,7 +111,7 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     cases = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
     assert f"repeats {first.id}" in (state.folder / "report.html").read_text()
-    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_campaign(state.folder)
+    assert f"{repeat.id} repeated it, and is {word}" in markdown.markdown(read_results(state.folder))
 
 
 @pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])

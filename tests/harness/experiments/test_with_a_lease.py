@@ -15,8 +15,9 @@ from onethrone.harness.campaign import lease_coverage, terminal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign import report as campaign_report
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.markdown import of_campaign
+from onethrone.harness.campaign.markdown import markdown
 from onethrone.harness.campaign.outcome import Limited
+from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.totals import RunCounts, read_totals
 from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
@@ -296,7 +297,8 @@ def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) 
     campaign_report.write(tmp_path)
     totals = read_totals(tmp_path)
     page, junit = ((tmp_path / name).read_text() for name in ("report.html", "junit.xml"))
-    for text in (page, of_campaign(tmp_path), terminal.result(tmp_path, totals, decide(plan, totals))):
+    results = read_results(tmp_path)
+    for text in (page, markdown(results), terminal.result(results)):
         assert "two candidates acted at once for up to 2.5 s" in text
         assert "Lost writes" not in text
     assert "<system-out>In 1 run, two candidates" in junit

@@ -1,11 +1,12 @@
-"""A campaign's metrics, from its journal and its jobs' outcomes: the input of the report.
+"""What only the jobs' outcomes know, added up: coverage, reported errors, problems, and a row for each run on hosts.
 
-The journal is cheap to read, so it is read in full each time. Outcomes are not: each is added once to an aggregate,
-which is cached in `.report/aggregate.json`. A cache that cannot be read is rebuilt.
+Outcomes are expensive to read.  So each is added once, and the sum is cached in `.report/aggregate.json`.  A cache that
+cannot be read is rebuilt.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,12 +15,11 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.reported_errors import ReportedError, describe_count
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.coverage import Coverage, add_counts
 from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
 from onethrone.harness.campaign.outcome import JobProblem
-from onethrone.harness.campaign.totals import RunCounts, Totals, read_totals
+from onethrone.harness.campaign.totals import CountedJob, RunCounts
 from onethrone.harness.common import files
 
 CACHE = ".report/aggregate.json"
@@ -31,16 +31,10 @@ REPORTED_ERRORS_MAX = 200
 class HostRunRow(msgspec.Struct):
     """A run on hosts."""
 
-    id: str
+    job: Job
     at: UnixTime
-    target: str
-    servers: Amount
-    fault_set: str
-    seed: int
     word: str
     """valid, invalid, unknown or aborted; or repeated: it was unknown because of its hosts, and its repeat counts."""
-    bug: str
-    canary: bool
     seconds: Measure
     epochs: Amount
     faults: Amount
@@ -49,8 +43,6 @@ class HostRunRow(msgspec.Struct):
     harness: str
     reported_errors: Amount = 0
     """Errors that its servers themselves reported."""
-    repeats: str = ""
-    """The id of the run that it repeats."""
 
 
 class RunProblem(msgspec.Struct):
@@ -115,39 +107,25 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
         self.by_system.append(SystemSum(backend, target))
         return self.by_system[-1]
 
+    def coverage(self, backend: str | None = None) -> Coverage:
+        """Of all targets on this backend, or on any."""
+        total = Coverage()
+        for system in self.by_system:
+            if backend in (None, system.backend):
+                total.add(system.coverage)
+        return total
 
-class CampaignMetrics(msgspec.Struct):
-    """Everything that is known about a campaign."""
 
-    totals: Totals
-    aggregate: OutcomeSum
-    timeline: list[tuple[float, Job, RunCounts]]
-    """For each counted job except the canary's: Unix time, the job, and its runs."""
-
-
-def read(campaign: Path) -> CampaignMetrics:
-    """Read the campaign in this folder.  Raises UsageError."""
-    read_totals(campaign)  # refuses a damaged journal, and names the line
+def of(campaign: Path, counted: Sequence[CountedJob]) -> OutcomeSum:
+    """The sum of the outcomes of these jobs, which are all that the campaign's journal has counted."""
     aggregate = _load(campaign)
-    totals = Totals()
-    timeline: list[tuple[float, Job, RunCounts]] = []
-    seen = 0
-    for entry in journal.read(campaign):
-        job = totals.pending_job(entry).job if entry["what"] == "count" else None
-        totals.feed(entry)
-        if job is None or not job.is_run:
-            continue
-        seen += 1
-        counts = msgspec.convert(entry["runs"], RunCounts)
-        if not job.canary:
-            timeline.append((entry["at"], job, counts))
-        if seen > aggregate.counted:
-            aggregate.counted = seen
-            _add(aggregate, campaign, job, counts, entry["at"])
+    for at, job, counts in counted[aggregate.counted :]:
+        aggregate.counted += 1
+        _add(aggregate, campaign, job, counts, at)
     _forget_removed_folders(aggregate, campaign)
     with suppress(OSError):  # the folder may be read-only
         _save(aggregate, campaign)
-    return CampaignMetrics(totals, aggregate, timeline)
+    return aggregate
 
 
 def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
@@ -191,8 +169,7 @@ def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome
         total.words = outcome.words
     if not job.bug:
         total.coverage.add(outcome.coverage)
-        for point, count in outcome.coverage_points.items():
-            aggregate.coverage_points[point] = aggregate.coverage_points.get(point, 0) + count
+        add_counts(aggregate.coverage_points, outcome.coverage_points)
 
 
 def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
@@ -209,34 +186,26 @@ def _withdraw(aggregate: OutcomeSum, name: str) -> None:
     aggregate.unknowns = [problem for problem in aggregate.unknowns if problem.id != name]
     aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
     for row in aggregate.rows:
-        if row.id == name:
+        if row.job.id == name:
             row.word = "repeated"
 
 
 def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
-    aggregate.rows.append(
-        HostRunRow(
-            job.id,
-            at,
-            job.target,
-            job.servers,
-            job.fault_set,
-            job.seed,
-            counts.word,
-            job.bug,
-            job.canary,
-            outcome.seconds,
-            outcome.coverage.epochs,
-            outcome.coverage.verified(),
-            outcome.summary,
-            outcome.folder,
-            outcome.harness[0].why if outcome.harness else "",
-            sum(error.count for error in outcome.reported_errors),
-            job.repeats,
-        )
+    row = HostRunRow(
+        job,
+        at,
+        counts.word,
+        outcome.seconds,
+        outcome.coverage.epochs,
+        outcome.coverage.verified(),
+        outcome.summary,
+        outcome.folder,
+        outcome.harness[0].why if outcome.harness else "",
+        sum(error.count for error in outcome.reported_errors),
     )
+    aggregate.rows.append(row)
     if len(aggregate.rows) > ROWS_MAX:
-        plain = next((row for row in aggregate.rows if row.word == "valid" and not row.repeats), aggregate.rows[0])
+        plain = next((row for row in aggregate.rows if row.word == "valid" and not row.job.repeats), aggregate.rows[0])
         aggregate.rows.remove(plain)
         aggregate.rows_left_out += 1
 
