@@ -172,10 +172,10 @@ def results(
     ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
     rows = []
     for (backend, target), runs in counts(plan, totals).items():
-        own = [f for f in distinct if f.target == target and any(rate.backend == backend for rate in f.rates)]
+        its_failures = [f for f in distinct if f.target == target and any(rate.backend == backend for rate in f.rates)]
         bug, expected = totals.planted.get(target, ""), target in expecting(plan)
         if runs.invalid:
-            word, outcome = "expected" if expected else "invalid", _describe_failures(own)
+            word, outcome = "expected" if expected else "invalid", _describe_failures(its_failures)
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
             word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         elif doubt := _doubt(runs, bool(bug) or expected, target in ours and backend in canary_missed):
@@ -203,11 +203,11 @@ def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCount
     return sums
 
 
-def _describe_failures(own: list[SystemFailure]) -> str:
-    if not own:  # there are more groups than `GROUPS_MAX`
+def _describe_failures(its_failures: list[SystemFailure]) -> str:
+    if not its_failures:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
-    others = f" It failed in {quantity(len(own) - 1, 'other way')}, too." if len(own) > 1 else ""
-    return " ".join(own[0].damage[:2]) + others
+    others = f" It failed in {quantity(len(its_failures) - 1, 'other way')}, too." if len(its_failures) > 1 else ""
+    return " ".join(its_failures[0].damage[:2]) + others
 
 
 def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:

@@ -81,8 +81,8 @@ def _rate(failed: int, runs: int) -> str:
 
 def _rates(failure: FailureChange) -> tuple[str, str]:
     """How often it occurred in the earlier campaign, and in the later one."""
-    own, other = _rate(failure.failed, failure.runs), _rate(failure.failed_in_other, failure.runs_of_other)
-    return (other, own) if _is_later(failure) else (own, other)
+    this, other = _rate(failure.failed, failure.runs), _rate(failure.failed_in_other, failure.runs_of_other)
+    return (other, this) if _is_later(failure) else (this, other)
 
 
 def _measured(system: SystemChange) -> list[ElectionTimeChange]:

@@ -552,24 +552,20 @@ class Controller:
         """Log why the session ended, write the report, and call the webhook."""
         with contextlib.suppress(OSError, HarnessError):
             self.state.append("over", why=self._stop_reason or "the controller failed")
-        while self._report is not None and self._report.poll() is None:
-            time.sleep(POLL_S)
+        if self._report is not None:
+            self._report.wait()
         self._start_report()
-        while self._report is not None and self._report.poll() is None:
-            time.sleep(POLL_S)
+        if self._report is not None:
+            self._report.wait()
         self._notifier.finish()
         self.state.close()
 
     def _kill_all(self) -> None:
-        for worker in self.workers:
-            if worker.child is not None:
-                worker.child.stop(INTERRUPTED)
-        until = time.monotonic() + self.plan.deadlines.end_s
-        for worker in self.workers:
-            while worker.child is not None and worker.child.poll() is None:
-                if time.monotonic() > until:
-                    worker.child.kill()
-                time.sleep(POLL_S)
+        children = [worker.child for worker in self.workers if worker.child is not None]
+        for child in children:
+            child.stop(INTERRUPTED)
+        for child in children:
+            child.wait()
 
     def _problem(self, job: Job, why: str) -> outcomes.JobProblem:
         folder = Path("runs") / job.id

@@ -245,7 +245,7 @@ class _CoverageReader:
             self._count_epoch(str(op.process), op.value)
         elif not isinstance(op.value, Started | Stopped):
             return
-        self._track_election()
+        self._count_election()
         state = self._abstract()
         if state != self._state:
             self._state = state
@@ -339,7 +339,7 @@ class _CoverageReader:
             self.coverage.epochs += self._established.get(host) != state.epoch
             self._established[host] = state.epoch
 
-    def _track_election(self) -> None:
+    def _count_election(self) -> None:
         account = self._account
         if account.elections:
             since, until, elected = account.elections.pop()

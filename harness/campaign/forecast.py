@@ -78,9 +78,9 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
     canary_due = True
     for ensemble in plan.hosts.ensembles:
         turns = rotation.turns(plan, ensemble)
-        own = next((target for target in turns if _is_own(target)), None)
-        start_s = lengths_s[own.name] + OVERHEAD_S if own and canary_due else 0.0
-        canary_due = canary_due and not own
+        ours = next((target for target in turns if _is_simulated(target)), None)
+        start_s = lengths_s[ours.name] + OVERHEAD_S if ours and canary_due else 0.0
+        canary_due = canary_due and not ours
         ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
         rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
         for target, end_s in zip(turns, ends_s, strict=True):
@@ -90,12 +90,12 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
         _of_target(plan, target, runs[target.name], lengths_s.get(target.name, 0), first_done_s.get(target.name, 0))
         for target in plan.targets
     ]
-    shrink_s = 0.0 if all(map(_is_own, plan.targets)) else plan.shrink.share * length_s
-    canary = plan.canary.bug if any(map(_is_own, plan.targets)) else ""
+    shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
+    canary = plan.canary.bug if any(map(_is_simulated, plan.targets)) else ""
     return Forecast(length_s, targets, canary, plan.simulator.processes, min(shrink_s, plan.shrink.limit_s), shrink_s)
 
 
-def _is_own(target: Target) -> bool:
+def _is_simulated(target: Target) -> bool:
     return registry.is_simulated(target.system_name)
 
 
@@ -132,8 +132,8 @@ def _impossible(run: Plan) -> dict[str, str]:
     """The kinds of fault that need something that the system lacks, each with the reason."""
     system = system_of(run)
     impossible = {
-        host: {name: why for name, kind in KINDS.items() if (why := own.get(kind.needs))}
-        for host, own in usable_capabilities({host: {} for host in host_names(run)}, system).items()
+        host: {name: why for name, kind in KINDS.items() if (why := of_host.get(kind.needs))}
+        for host, of_host in usable_capabilities({host: {} for host in host_names(run)}, system).items()
     }
     return in_every_role(system, impossible)
 

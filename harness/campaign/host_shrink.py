@@ -76,8 +76,8 @@ def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, int]]:
 
 def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, targets: int) -> float:
     """The seconds that a job may take, if `left_s` are left for the failures of this many targets."""
-    own_s = plan.shrink.limit_s - last_result(_group(job, totals)).took_s
-    return min(own_s, left_s, max(left_s / targets, 4 * RUN_MIN_S))
+    remaining_s = plan.shrink.limit_s - last_result(_group(job, totals)).took_s
+    return min(remaining_s, left_s, max(left_s / targets, 4 * RUN_MIN_S))
 
 
 def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) -> FollowUp | None:

@@ -44,8 +44,8 @@ def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination
     order = turns(plan, worker)
     rounds, index = divmod(number, len(order))
     target = order[index]
-    own = _combinations_of(plan, target, worker)
-    return own[(rounds * target.share + order[:index].count(target)) % len(own)]
+    of_target = _combinations_of(plan, target, worker)
+    return of_target[(rounds * target.share + order[:index].count(target)) % len(of_target)]
 
 
 def combinations(plan: CampaignPlan, worker: str) -> list[Combination]:

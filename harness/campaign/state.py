@@ -107,7 +107,7 @@ class CampaignState:
         """Why there is no room for another job as large as the largest of this kind; empty if there is."""
         budget = self.plan.budget
         more = max(EXPECTED_BYTES[kind], self.totals.largest.get(kind, 0))
-        free, used = self.free(), self.totals.overall.bytes
+        free, used = self.free(), self.totals.kept_bytes
         if free - more < budget.free_mb * MB:
             return f"the disk has {free / MB:.0f} MB free, and {budget.free_mb:g} MB must stay free"
         if used + more > budget.disk_mb * MB:

@@ -52,7 +52,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "active_s": totals.active_s,
         "length_s": plan.length_s,
         "sessions": totals.sessions,
-        "disk_mb": totals.overall.bytes / 1e6,
+        "disk_mb": totals.kept_bytes / 1e6,
         "rss_mb": totals.rss_mb,
         "harness_failed": verdict.harness_failed,
         "groups": [_group(group, plan, verdict) for group in verdict.groups],

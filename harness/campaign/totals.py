@@ -204,9 +204,8 @@ class Totals:
     def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
         """`on_count` receives each run and batch, for a reader that needs more than their sums."""
         self._on_count = on_count
-        self.overall = RunCounts()
         self.by_target: dict[tuple[str, str, str], RunCounts] = {}
-        """By backend, target and fault set."""
+        """By backend, target and fault set.  Every other sum of runs is made of these (`of`)."""
         self.planted: dict[str, str] = {}
         """Target -> the bug that its runs had."""
         self.systems: dict[str, str] = {}
@@ -225,7 +224,8 @@ class Totals:
         """Number of seeds assigned to the simulator."""
         self.passing: dict[str, str] = {}
         """The target of each passing run on hosts that is still on disk, by job id."""
-        self.passed = 0
+        self.kept_bytes = 0
+        """Size of everything that is still on disk."""
         self.largest: dict[str, int] = {}
         """Kind -> the most bytes that one job of it left."""
         self.active_s = 0.0
@@ -275,13 +275,13 @@ class Totals:
                 self._count(job, runs, at)
                 self._on_count(CountedJob(at, job, runs))
             elif group := self.group(job.group):
-                self.overall.bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
+                self.kept_bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
                 group.follow_ups[job.kind] = entry["said"]
         elif kind == "thin":
             if entry["id"] not in self.passing:
                 raise JournalError(f"no entry before it counted {entry['id']} as a passing run that is kept")
             del self.passing[entry["id"]]
-            self.overall.bytes -= entry["bytes"]
+            self.kept_bytes -= entry["bytes"]
 
     def _pending_job(self, entry: dict[str, Any]) -> PendingJob:
         """The job that an entry is about.  Raises JournalError."""
@@ -300,7 +300,7 @@ class Totals:
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
-        self.overall.bytes += runs.bytes
+        self.kept_bytes += runs.bytes
         canary = (
             self.canary.setdefault(job.backend, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
         )
@@ -316,15 +316,12 @@ class Totals:
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
-        size, runs.bytes = runs.bytes, 0
-        self.overall.add(runs)
         if runs.repeat:
             self.repeats[job.id] = RepeatedRun(job, runs)
         elif job.repeats and not runs.aborted:
             self._replace(job, runs)
         self._count_failures(job, runs, at)
-        if job.backend == HOSTS and runs.valid and size:
-            self.passed += 1
+        if job.backend == HOSTS and runs.valid and runs.bytes:
             self.passing[job.id] = job.target
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
@@ -387,9 +384,14 @@ class Totals:
         if repeat is None or repeat.word:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
         repeat.by, repeat.word = job.id, runs.word
-        for counts in (self.overall, self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]):
-            counts.unknown -= repeat.first.unknown
-            counts.harness -= repeat.first.harness
+        counts = self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]
+        counts.unknown -= repeat.first.unknown
+        counts.harness -= repeat.first.harness
+
+    @property
+    def overall(self) -> RunCounts:
+        """The sum of all runs."""
+        return self.of()
 
     def of(self, *, backend: str | None = None, target: str | None = None) -> RunCounts:
         """The sum of the runs on this backend, and of this target.  None stands for all."""

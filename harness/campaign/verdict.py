@@ -163,6 +163,7 @@ def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
 
 
 def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
+    any_runs = totals.overall.runs
     for target in plan.targets:
         counts = totals.of(target=target.name)
         if counts.invalid:
@@ -172,7 +173,7 @@ def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str])
             yield f"bug {bug!r}, planted by target {target.name!r}, was not found in {quantity(runs, 'run')}"
         elif target.name in expected:
             yield f"target {target.name!r} expects a violation, and {quantity(runs, 'run')} showed none"
-        elif totals.overall.runs and not runs:
+        elif any_runs and not runs:
             yield f"target {target.name!r} completed no run"
 
 

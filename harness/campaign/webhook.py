@@ -20,7 +20,8 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, VIOLATION, CampaignPlan
+from onethrone.harness.campaign.by_system import expecting
+from onethrone.harness.campaign.plan import END, FIRST_FAILURE, PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.series.child import ChildProcess, exit_reason
@@ -125,13 +126,14 @@ class Notifier:
         self._state = state
         self._log = log
         self._events = state.plan.notify.on if state.plan.notify.url else ()
-        self._expected = {target.name for target in state.plan.targets if target.expect == VIOLATION}
+        self._expected = expecting(state.plan)
         self._child: ChildProcess | None = None
 
     def poll(self) -> None:
         """Start a call that is due, or check on the last one.  Never blocks."""
         if self._child is not None:
-            self._reap()
+            if self._child.poll() is not None:
+                self._wait()
         elif FIRST_FAILURE in self._events and self._is_failure_new():
             self._state.append("announce", event=FIRST_FAILURE)
             self._start(FIRST_FAILURE)
@@ -157,16 +159,8 @@ class Notifier:
             self._log(f"the webhook was not called: {error.strerror}")
 
     def _wait(self) -> None:
-        while self._child is not None and not self._reap():
-            time.sleep(0.05)
-
-    def _reap(self) -> bool:
-        assert self._child is not None
-        code = self._child.poll()
-        if code is None:
-            return False
-        if code:
-            why = self._child.why or exit_reason(code, self._state.folder / ".notify")
-            self._log(f"the webhook was not called: {why}")
-        self._child = None
-        return True
+        if self._child is None:
+            return
+        child, self._child = self._child, None
+        if code := child.wait():
+            self._log(f"the webhook was not called: {child.why or exit_reason(code, self._state.folder / '.notify')}")

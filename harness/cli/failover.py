@@ -118,7 +118,6 @@ def failover(
     from onethrone.harness.experiments.failover import metrics, report
     from onethrone.harness.experiments.failover.baseline import Baseline
     from onethrone.harness.experiments.failover.measurement import (
-        PAGE,
         MeasuredSystem,
         Measurement,
         check,
@@ -162,7 +161,7 @@ def failover(
             json.dumps(json.loads((run_folder.path / metrics.FILE).read_bytes()) | {"folder": str(run_folder.path)})
         )
     else:
-        click.echo(f"{report.table(result)}\n\n{run_folder.path / PAGE}")
+        click.echo(f"{report.table(result)}\n\n{run_folder.report}")
     return exit_codes.of(result.valid)
 
 

@@ -94,12 +94,12 @@ def read_costs(folder: Path, verdict: Verdict) -> dict[str, StepCost]:
         idle = [
             min(end, until) - max(start, since) for start, end in timeline.lease_leaderships.gaps(timeline.shutdown)
         ]
-        own = [finding for finding in findings if since <= finding.time < until]
+        during = [finding for finding in findings if since <= finding.time < until]
         costs[name] = StepCost(
             all(fault is not None and fault.outcome == "verified" for fault in faults),
             round(max([0, *idle]) / 1e6, 3),
-            1000.0 * max((finding.numbers.get("overlap_s", 0) for finding in own), default=0),
-            _remark(own, _overlaps_at(findings, since)),
+            1000.0 * max((finding.numbers.get("overlap_s", 0) for finding in during), default=0),
+            _remark(during, _overlaps_at(findings, since)),
         )
     return costs
 

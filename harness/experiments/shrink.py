@@ -258,7 +258,7 @@ def shrink_on_hosts(
         UsageError: The folder holds something else, or the plan cannot run.
         HarnessError: A fault could not be undone.
     """
-    if not (out / JOURNAL).exists() and out.exists() and (not out.is_dir() or any(out.iterdir())):
+    if not _is_for_search(out):
         raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
     with Series(out, "search", progress) as series:
         search = HostSearch(plan, schedule, promises, suspects, series, effort, progress.log)
@@ -292,6 +292,13 @@ def broken_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]:
     constrained = set(map(catalog.promise_of, codes))
     alike = {catalog.promise_of(code) for code in record.codes if code in codes}
     return tuple(promise for promise in record.broken if promise in alike or promise not in constrained)
+
+
+def _is_for_search(folder: Path) -> bool:
+    """Whether the folder is a search's, or new.  Other series have a journal, too."""
+    if not folder.is_dir():
+        return not folder.exists()
+    return (folder / shrink_file.FILE).exists() or {path.name for path in folder.iterdir()} <= {JOURNAL}
 
 
 def _case(schedule: Schedule) -> Case:

@@ -33,7 +33,7 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
     case_failures: int
     """The same for the smallest case."""
     runs: int
-    """Number of trials, including those of earlier searches in the same folder."""
+    """Number of runs, including those of earlier searches in the same folder."""
     took_s: float
     whole: bool
     """The search finished: neither the budget nor an interruption ended it."""

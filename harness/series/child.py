@@ -30,6 +30,7 @@ from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import files
 
 CHILD_MODULE = "onethrone.harness.cli.worker"
+POLL_S = 0.05
 KILLED_S = 10.0
 """Seconds to wait for a killed process to disappear."""
 OUTPUT_BYTES_MAX = 4 << 20
@@ -80,9 +81,15 @@ class ChildProcess:
             self.stop(self._timeout_message)
         return None
 
+    def wait(self) -> int:
+        """Poll until the child has exited, which its deadline bounds.  Returns the exit code."""
+        while (code := self.poll()) is None:
+            time.sleep(POLL_S)
+        return code
+
     def stop(self, why: str) -> None:
         """Send SIGTERM. SIGKILL follows `end_s` later."""
-        if not self.why:
+        if not self.why and self._process.returncode is None:
             self.why = why
             self._kill_at = time.monotonic() + self._end_s
             with contextlib.suppress(ProcessLookupError):
@@ -122,7 +129,7 @@ def stop_orphans(folder: Path, end_s: float) -> int:
     while remaining and (now := time.monotonic()) < kill_at + KILLED_S:
         for pid in remaining if now >= kill_at else ():
             kill_session(pid)
-        time.sleep(0.05)
+        time.sleep(POLL_S)
         remaining = alive(folder)
     return len(orphans)
 

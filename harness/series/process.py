@@ -84,6 +84,8 @@ class RunProcess(ChildProcess):
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
+        if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
+            plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
         request = _Request(refuse_logs)
         if display is not None:
@@ -112,8 +114,7 @@ class RunProcess(ChildProcess):
             Exception: Whatever `harness.runs.run.execute` raised in the child, KeyboardInterrupt included.
             HarnessError: The child died before it could report.
         """
-        ending, code = msgspec.convert(json_output(self._folder), _Ending), self.poll()
-        assert code is not None
+        ending, code = msgspec.convert(json_output(self._folder), _Ending), self.wait()
         if ending.record is not None:
             return ending.record
         if ending.raised:

@@ -28,7 +28,7 @@ import re
 import shlex
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Self
@@ -42,19 +42,19 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.run_schedule import load_schedule
 from onethrone.harness.series import journal
-from onethrone.harness.series.child import INTERRUPTED, stop_orphans
+from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.record import RUN_PATH, RunRecord
 from onethrone.nemesis.schedule import Schedule
 
-JOURNAL, RUNS, RUNNING = "tried.jsonl", "runs", ".running"
-POLL_S = 0.05
+JOURNAL, RUNS, RUNNING, PAGE = "tried.jsonl", "runs", ".running", "report.html"
 DEADLINES = RunDeadlines(length_s=0.0, hosts_s=3600.0, slack_s=1800.0, judge_s=3600.0, end_s=300.0)
 """A last resort, since a run bounds its own waits.  The first run may have to build an image, or a release."""
 _INCOMPLETE = ("cut-off", "ended-early")
@@ -133,12 +133,18 @@ class Series:
             raise KeyboardInterrupt
         return record
 
-    def write(self, name: str, content: bytes) -> None:
-        """Replace a file in the folder, such as the results so far.  Raises HarnessError."""
+    def publish(self, name: str, results: object, page: Callable[[], str]) -> None:
+        """Replace the results so far: the JSON file of this name, and the page.
+
+        Raises HarnessError if the JSON cannot be written.  A page that fails costs only a warning.
+        """
         try:
+            content = msgspec.json.format(msgspec.json.encode(results), indent=1) + b"\n"
             files.write_atomically(self.folder / name, content)
         except OSError as error:
             raise self.write_error(error) from None
+        with warn_on_error(f"{self.folder}: the report cannot be written"):
+            files.write_atomically(self.folder / PAGE, page().encode("utf-8", errors="replace"))
 
     def write_error(self, error: OSError) -> HarnessError:
         """The error to raise when a file in the folder cannot be written."""
@@ -171,7 +177,7 @@ class Series:
         recorded = {record.run for record in self.records}
         for path in sorted(self.folder.glob(f"{RUNS}/*/*")):
             run, folder = str(path.relative_to(self.folder)), RunFolder(path, self.folder / RUNS)
-            if run in recorded or path.is_symlink() or not re.match(RUN_PATH, run):
+            if run in recorded or path.is_symlink() or path.parent.is_symlink() or not re.match(RUN_PATH, run):
                 continue
             with contextlib.suppress(HistoryError, InvalidValue):  # it ended before its history began
                 verdict = recheck(path) if folder.verdict.exists() else write_verdict(folder, Progress(quiet=True))
@@ -217,9 +223,8 @@ def _wait(process: RunProcess, signalled: list[int]) -> RunRecord:
         while not signalled and process.poll() is None:
             time.sleep(POLL_S)
     finally:  # whatever ends the wait, no run outlives it
-        while process.poll() is None:
-            process.stop(INTERRUPTED)
-            time.sleep(POLL_S)
+        process.stop(INTERRUPTED)
+        process.wait()
     late = "" if process.why == INTERRUPTED else process.why
     try:
         record = process.result()

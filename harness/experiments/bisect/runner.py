@@ -14,20 +14,16 @@ from __future__ import annotations
 import statistics
 import time
 
-import msgspec
-
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, Work
 from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.standalone_page import StandalonePage
-from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.series.record import RunRecord
@@ -113,15 +109,11 @@ class BisectRunner:
 
     def _update(self) -> None:
         """Give each release its runs from the series, and write the results so far."""
-        promise, series = self.bisection.promise, self._series
-        runs = [(record, _release_run(record, promise)) for record in series.records]
+        runs = [(record, _release_run(record, self.bisection.promise)) for record in self._series.records]
         counted = [(record.name, run) for record, run in runs if run.outcome == "broken" or not record.interrupted]
         for release in self.bisection.releases:
             release.runs = [run for version, run in counted if version == release.version]
-        series.write(FILE, msgspec.json.format(msgspec.json.encode(self.bisection.to_dict()), indent=1) + b"\n")
-        with warn_on_error(f"{series.folder}: the report cannot be written"):
-            page = render(self.bisection).encode("utf-8", errors="replace")
-            files.write_atomically(series.folder / "report.html", page)
+        self._series.publish(FILE, self.bisection.to_dict(), lambda: render(self.bisection))
 
 
 def _release_run(record: RunRecord, promise: str) -> ReleaseRun:

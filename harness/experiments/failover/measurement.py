@@ -21,7 +21,6 @@ import msgspec
 from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
-from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, time_left
 from onethrone.harness.experiments.failover import metrics, report, schedules
 from onethrone.harness.experiments.failover.baseline import Baseline
@@ -33,15 +32,12 @@ from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
-from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import check_name
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Series
 
 FRUITLESS_MAX = 3
 """Maximum number of consecutive runs of a system that add no round."""
-
-PAGE = "report.html"
 
 
 class MeasuredSystem(NamedTuple):
@@ -207,6 +203,4 @@ class Measurement:
     def _write(self) -> None:
         """Raises HarnessError where there is no room."""
         failover = self.result()
-        self._series.write(metrics.FILE, msgspec.json.format(msgspec.json.encode(failover), indent=1) + b"\n")
-        with warn_on_error(f"{self.folder}: the report cannot be written"):
-            files.write_atomically(self.folder / PAGE, report.render(failover).encode("utf-8", errors="replace"))
+        self._series.publish(metrics.FILE, failover, lambda: report.render(failover))

@@ -45,10 +45,10 @@ def format_findings(findings: Iterable[Finding]) -> Iterator[str]:
     by_topic: dict[str, list[Finding]] = {topic: [] for topic in get_args(Topic)}
     for finding in findings:
         by_topic[finding.topic].append(finding)
-    for topic, own in by_topic.items():
-        if own:
+    for topic, of_topic in by_topic.items():
+        if of_topic:
             yield topic
-            yield from (line for finding in own for line in _format(finding))
+            yield from (line for finding in of_topic for line in _format(finding))
             yield ""
 
 

@@ -137,10 +137,10 @@ def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finis
     outcome, small = broke("two-leaders"), "failures/g1/small"
     outcome.failures[0].folder = "runs/h00001"
     night = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
-    trial = night / small / "runs" / "a" / "1"
-    trial.mkdir(parents=True)
-    shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", trial / "history.jsonl")
-    for file in (trial / "schedule.json", night / small / "search.json"):
+    attempt = night / small / "runs" / "a" / "1"
+    attempt.mkdir(parents=True)
+    shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", attempt / "history.jsonl")
+    for file in (attempt / "schedule.json", night / small / "search.json"):
         file.touch()
     assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
     result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "folder": small, "run": f"{small}/runs/a/1"}
@@ -148,7 +148,7 @@ def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finis
         journal.write("count", id="g1-shrink", said=result | {"complete": complete})
     (failure,) = summary_of(night)["failures"]
     commands = [step["command"] for step in failure["next_steps"]]
-    assert (failure["follow_up"], commands[0]) == ("Shrunk.", f"onethrone run --schedule {trial}")
+    assert (failure["follow_up"], commands[0]) == ("Shrunk.", f"onethrone run --schedule {attempt}")
     assert (f"onethrone shrink {night}/runs/h00001 --out {night / small}" in commands) is not complete
 
 

@@ -273,7 +273,7 @@ def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tm
     assert failing_ones == [8, 16, 24, 32]
     assert len(passing) == 4
     assert passing[0] < 16 < passing[-1]
-    assert read_totals(tmp_path).overall.bytes == 800
+    assert read_totals(tmp_path).kept_bytes == 800
     assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
 
 

@@ -139,8 +139,10 @@ def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., 
 def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:
     (tmp_path / "small").mkdir()
     (tmp_path / "small" / "mine").touch()
+    (tmp_path / "small" / "tried.jsonl").touch()  # as in the folder of a bisection
     with pytest.raises(UsageError, match="it is not empty"):
         shrink(Hosts({"f2"}))
+    (tmp_path / "small" / "mine").unlink()
     (tmp_path / "small" / "tried.jsonl").write_text("{no JSON\n")
     with pytest.raises(UsageError, match="it is damaged"):
         shrink(Hosts({"f2"}))

@@ -152,3 +152,18 @@ def test_a_run_stops_with_its_parent_and_the_series_resumes(number: int, tmp_pat
         assert [record.interrupted for record in series.records][:2] == [True, False]
     assert not alive(folder)
     assert not (folder / RUNNING).exists()
+
+
+def test_a_relative_ssh_config_is_found_from_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def execute(plan: Plan, *_: Any, **__: Any) -> RunOutcome:
+        raise UsageError(plan.hosts.ssh_config)
+
+    monkeypatch.chdir(tmp_path)
+    Path("config").touch()
+    run_in_this_process(monkeypatch, execute)
+    hosts = HostsPlan(names=("a", "b", "c"), allowed=("a", "b", "c"), ssh_config="config")
+    with series_in(Path("series")) as series, pytest.raises(UsageError) as raised:
+        series.run(Plan(hosts=hosts))
+    assert raised.value.message == str(tmp_path / "config")
