@@ -25,21 +25,23 @@ complete are unknown.
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import HistoryError, Op, ordered, read
-from onethrone.checker.parsing import parse_value
 from onethrone.checker.promises.convergence import bound_ns
-from onethrone.checker.schema import End, FaultOp, InvalidValue, Phase, RunOp, Started
-from onethrone.checker.time_account import TimeAccount
+from onethrone.checker.results import seconds
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
-from onethrone.harness.report.leader_changes import leader_changes
+from onethrone.harness.report.connectivity import connectivity
+from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
@@ -85,163 +87,126 @@ class RunRounds(NamedTuple):
     version: str = ""
 
 
-class _FaultStart(msgspec.Struct):
-    """The fields of a fault's op that the checkers do not validate."""
-
-    began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
-
-
-class _CurrentRound:
-    """The round in progress."""
-
-    def __init__(self, fault: str, name: str, invoked: int) -> None:
-        self.fault = fault
-        self.name = name
-        self.invoked = self.start_ns = self.confirmed_ns = invoked
-        self.verified = False
-        self.starved = False
-
-    def without_leader_ns(self, since: int, until: int) -> int:
-        """The length that this time without a leader has in the round."""
-        return until - (self.start_ns if since <= self.confirmed_ns else since)
-
-
 def read_rounds(folder: Path) -> RunRounds:
     """The rounds of a run that were over when its history ended.  Raises HistoryError."""
     try:
         return rounds_of(read(folder), folder.name)
-    except (InvalidValue, msgspec.ValidationError) as problem:
+    except msgspec.ValidationError as problem:
         raise HistoryError(folder, None, str(problem)) from None
 
 
 def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
     """The rounds of a history's ops, which are read twice; `run` names the folder."""
-    reader = _RoundsReader(run)
-    for op in ordered(of_measured_group(ops)):
-        reader.feed(op)
-    return reader.finish()
+    writes, others = [], []
+    for op in of_measured_group(ops):
+        if type(op.process) is not int:
+            others.append(op)
+        elif op.f == "create" and op.type == "ok":
+            writes.append(op.time)
+    versions = [as_dict(op.value).get("version") for op in others if op.f == "started"]
+    version = next(filter(None, reversed(versions)), "")
+    return RunRounds(_ServerRounds(run, list(ordered(others)), sorted(writes)).by_fault(), str(version))
 
 
-class _RoundsReader:
-    """One pass over one history."""
+class RoundsReader(ABC):
+    """Divides a run into rounds, and sets aside those that say nothing.  A subclass measures the others.
 
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._version = ""
-        self._run: RunOp | None = None
-        self._cluster: ClusterState
-        self._account: TimeAccount
-        self._writes: list[int] = []
-        """When each was acknowledged."""
-        self._ops: list[Op] = []
-        """Copies of all other ops, since parsing changes them."""
-        self._changes: list[LeaderChange] = []
-        self._current: _CurrentRound | None = None
-        self._closed: list[tuple[_CurrentRound, int, int, int]] = []
-        """Rounds, when they ended, their longest time without a leader, and how long one had lasted by their end."""
-        self._complete = False
+    Args:
+        name: The folder of the run.
+        ops: Its history, in the order of time.  The ops of clients may be left out.
+    """
 
-    def feed(self, op: Op) -> None:
-        if type(op.process) is int:
-            if op.f == "create" and op.type == "ok":
-                self._writes.append(op.time)
-            return
-        raw = op.value or {}
-        self._ops.append(msgspec.structs.replace(op))
-        try:
-            if not parse_value(op, self._run):
-                return
-        except InvalidValue:
-            if self._run is None:
-                raise
-            return  # the checkers say what is wrong with it
-        value = op.value
-        if type(value) is RunOp:
-            self._run, self._cluster = value, ClusterState(value)
-            self._account = TimeAccount(self._cluster, record=True)
-            return
-        self._advance(op, raw)
-        self._cluster.feed(op)
-        self._account.feed(op)
-        if self._current is not None:
-            self._update_round(self._current, op, raw)
+    def __init__(self, name: str, ops: Sequence[Op]) -> None:
+        self._name, self._ops = name, ops
+        self.timeline = Timeline.of(ops)
+        self.harmless_ns = 0
+        """A host that was late by less than this does not spoil a round."""
 
-    def _advance(self, op: Op, raw: dict[str, Any]) -> None:
-        """Start and end rounds, and note the version and whether the history is complete."""
-        value = op.value
-        if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
-            self._close(op.time)
-            self._current = _CurrentRound(fault_name(op.f, str(raw.get("shape") or "")), str(raw.get("fault")), op.time)
-        elif type(value) is Phase and value.phase == "majority":
-            self._close(op.time)
-        elif type(value) is Started:
-            self._version = str(raw.get("version") or self._version)
-        elif type(value) is End:
-            self._complete = all_arrived(value, self._cluster.run)
+    @abstractmethod
+    def spans(self) -> Iterable[tuple[InjectedFault, int, int]]:
+        """The fault of each round, and when the round starts and ends."""
 
-    def _update_round(self, round_: _CurrentRound, op: Op, raw: dict[str, Any]) -> None:
-        """Apply an op to the round in progress."""
-        round_.starved |= self._cluster.fault_state.starvation.now != 0
-        if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
-            round_.verified, round_.confirmed_ns = bool(raw.get("evidence")), op.time
-            round_.start_ns = min((msgspec.convert(raw, _FaultStart).began or {}).values(), default=round_.start_ns)
+    @abstractmethod
+    def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
+        """Fills in the durations, the change of leader and the outcome of a round."""
 
-    def _close(self, now: int) -> None:
-        round_, self._current = self._current, None
-        if round_ is not None:
-            outages, since = self._account.outages, self._account.leaderless_since
-            lengths = [round_.without_leader_ns(*outage) for outage in outages if outage[1] > round_.invoked]
-            open_ns = 0 if since is None else round_.without_leader_ns(since, now)
-            self._closed.append((round_, now, max([0, *lengths]), open_ns))
-        self._account.outages.clear()
-
-    def finish(self) -> RunRounds:
-        self._writes.sort()
-        self._changes = [change for change in leader_changes(self._ops) if change.old_leader]
+    def by_fault(self) -> dict[str, list[Round]]:
+        """The rounds, by what `--faults` calls their fault."""
+        stalls, is_complete = list(self._stalls()), self._all_arrived()
         by_fault: dict[str, list[Round]] = {}
-        for round_, *times in self._closed:
-            by_fault.setdefault(round_.fault, []).append(self._round(round_, *times))
-        return RunRounds(by_fault, self._version)
+        for fault, start_ns, end_ns in self.spans():
+            round_ = Round("unknown", self._name, seconds(fault.took_effect), fault=fault.id)
+            if is_complete and fault.outcome != "verified":
+                round_ = replace(round_, outcome="not verified")
+            elif is_complete and any(since < end_ns and until > start_ns for since, until in stalls):
+                round_ = replace(round_, outcome="starved")
+            elif is_complete:
+                round_ = self.measure(round_, fault, end_ns)
+            name = fault.shape if fault.kind == "partition" and fault.shape else fault.kind
+            by_fault.setdefault(name, []).append(round_)
+        return by_fault
 
-    def _round(self, round_: _CurrentRound, end_ns: int, longest_ns: int, open_ns: int) -> Round:
-        outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.start_ns / 1e9, 3)
-        if outcome not in ("led", "no leader"):
-            return Round(outcome, self._name, at_s, fault=round_.name)
-        first = bisect.bisect_left(self._writes, round_.start_ns)
-        before = self._writes[bisect.bisect_left(self._writes, round_.start_ns - QUIET_NS) : first]
+    def _all_arrived(self) -> bool:
+        """Whether every report that the hosts wrote is in the history."""
+        run, end = self.timeline.run, self.timeline.end
+        if run is None or end is None:
+            return False
+        streams = [end.streams.get(host) for host in run.ensemble]
+        return all(s is not None and s.sent is not None and s.sent == s.received for s in streams)
+
+    def _stalls(self) -> Iterator[tuple[int, int]]:
+        """The times in which a host was short of CPU time."""
+        starved: dict[int | str, int] = {}
+        for op in self._ops:
+            if op.f == "starved":
+                starved.setdefault(op.process, op.time)
+            elif op.f == "recovered" and op.process in starved:
+                since, late_ns = starved.pop(op.process), as_dict(op.value).get("longest_ns")
+                if not (isinstance(late_ns, int) and late_ns < self.harmless_ns):
+                    yield since, op.time
+        yield from ((since, self.timeline.now) for since in starved.values())
+
+
+class _ServerRounds(RoundsReader):
+    """Measures servers that elect their leader.  `writes` has the time of each acknowledgment, in order."""
+
+    def __init__(self, name: str, ops: Sequence[Op], writes: list[int]) -> None:
+        super().__init__(name, ops)
+        self._writes = writes
+        _, self._account = connectivity(map(replace, ops), self.timeline)  # copies, since it parses ops in place
+        self._changes = [change.plain() for change in elections_of(self.timeline, self._account) if change.old_leader]
+
+    def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
+        faults = [fault for fault in self.timeline.faults.values() if fault.requested is not None]
+        faults.sort(key=lambda fault: fault.since)
+        recoveries = [phase.time for phase in self.timeline.phases if phase.phase == "majority"]
+        for position, fault in enumerate(faults, 1):
+            ends = [time for time in recoveries if time > fault.since]
+            if ends := ends + [following.since for following in faults[position : position + 1]]:
+                yield fault, fault.since, min(ends)
+
+    def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
+        start_ns, longest_ns, open_ns = fault.took_effect, 0, 0
+        for since, until in self._account.outages:
+            began = start_ns if since <= (fault.started or fault.since) else since
+            if fault.since < until <= end_ns:
+                longest_ns = max(longest_ns, until - began)
+            elif since < end_ns < until:
+                open_ns = end_ns - began
+        is_late = max(open_ns, longest_ns) > bound_ns(self._account.cluster.run)
+        if open_ns and not is_late:  # on a busy machine, the next fault may come too early
+            return round_
+        first = bisect.bisect_left(self._writes, start_ns)
+        before = self._writes[bisect.bisect_left(self._writes, start_ns - QUIET_NS) : first]
         during = self._writes[first : bisect.bisect_left(self._writes, end_ns)]
-        return Round(
-            outcome,
-            self._name,
-            at_s,
-            None if open_ns else to_ms(longest_ns),
-            _longest_ms([before[-1], *during, end_ns]) if before else None,
-            _longest_ms(before) if len(before) > 1 else None,
-            round_.name,
-            change=next((change for change in self._changes if round_.invoked <= change.since < end_ns), None),
+        return replace(
+            round_,
+            outcome="no leader" if is_late else "led",
+            without_leader_ms=None if open_ns else to_ms(longest_ns),
+            without_writes_ms=_longest_ms([before[-1], *during, end_ns]) if before else None,
+            quiet_ms=_longest_ms(before) if len(before) > 1 else None,
+            change=next((change for change in self._changes if fault.since <= change.since < end_ns), None),
         )
-
-    def _outcome(self, round_: _CurrentRound, longest_ns: int, open_ns: int) -> Outcome:
-        if not self._complete:
-            return "unknown"
-        if not round_.verified:
-            return "not verified"
-        if round_.starved:
-            return "starved"
-        if max(open_ns, longest_ns) > bound_ns(self._cluster.run):
-            return "no leader"
-        return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
-
-
-def fault_name(kind: str, shape: str) -> str:
-    """What `--faults` calls a fault."""
-    return shape if kind == "partition" and shape else kind
-
-
-def all_arrived(end: End, run: RunOp) -> bool:
-    """Whether every report that the hosts wrote is in the history."""
-    streams = [end.streams.get(host) for host in run.ensemble]
-    return all(s is not None and s.sent is not None and s.sent == s.received for s in streams)
 
 
 def _longest_ms(times: list[int]) -> float:
