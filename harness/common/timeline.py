@@ -125,6 +125,8 @@ class Transition(msgspec.Struct, gc=False):
     """The epoch in which it asks for votes."""
     deposed_by: HigherEpoch | None = None
     epoch_inferred: bool = False
+    ending: str = ""
+    """How the process ended, if it says so, such as `exit 1`."""
 
     @property
     def own_epoch(self) -> int | None:
@@ -496,8 +498,9 @@ class Timeline:
             return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
         if op.f == "stopped":
             stopped = _typed(fields, Stopped)
-            reason = " ".join(str(part) for part in ("stopped", stopped.how, stopped.code) if part is not None)
-            return self._enter(Transition(host, op.time, op.index, "down", reason, op.time_error or 0), {})
+            ending = " ".join(str(part) for part in (stopped.how, stopped.code) if part is not None)
+            reason, error_ns = f"stopped {ending}".strip(), op.time_error or 0
+            return self._enter(Transition(host, op.time, op.index, "down", reason, error_ns, ending=ending), {})
         return []
 
     def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:

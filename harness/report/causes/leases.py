@@ -211,7 +211,7 @@ def describe_takeover(timeline: Timeline, takeover: Takeover) -> str:
     if blame.disruption is not None:
         return _state(timeline, blame.disruption, host)
     if blame.exit is not None:
-        return f"{host} exited by itself ({blame.exit.reason.removeprefix('stopped ')})"
+        return f"{host} exited by itself ({blame.exit.ending or blame.exit.reason})"
     return f"no fault hit {host}"
 
 
