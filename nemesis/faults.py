@@ -19,7 +19,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
 The rules:
 
 1.  A fault that is `for_s` None is permanent: it lasts until full recovery begins.
-2.  A kind may need a capability of the hosts (`Kind.needs`).  A schedule with a fault that a host cannot do is refused
+2.  A kind may need one of its `backends` on the hosts.  A schedule with a fault that a host cannot do is refused
     before the run, with the reason; it is never recorded as done.
 3.  Two faults may hold the same server or link.  It is released when the last of them is over.
 4.  Everything that depends on the kind is in the kind's own file (`nemesis.kinds`).
@@ -35,49 +35,28 @@ Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
 from __future__ import annotations
 
+import importlib
+import pkgutil
+import random
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from types import ModuleType
 from typing import Any
 
 import msgspec
 
-from onethrone.nemesis import grudges, targets
-from onethrone.nemesis.kinds.clock import ServerClockFault
-from onethrone.nemesis.kinds.cold_start import ColdStart
-from onethrone.nemesis.kinds.corrupt import Corrupt
-from onethrone.nemesis.kinds.cut_clients import CutClients
-from onethrone.nemesis.kinds.cut_port import CutPort
-from onethrone.nemesis.kinds.data import BitFlip, Restore, Truncate, Wipe
-from onethrone.nemesis.kinds.delay import Delay
-from onethrone.nemesis.kinds.disk_failing import DiskFailing
-from onethrone.nemesis.kinds.disk_full import DiskFull
-from onethrone.nemesis.kinds.disk_lying import DiskLying
-from onethrone.nemesis.kinds.disk_slow import DiskSlow
-from onethrone.nemesis.kinds.duplicate import Duplicate
-from onethrone.nemesis.kinds.flap import Flap
-from onethrone.nemesis.kinds.freeze import Freeze
-from onethrone.nemesis.kinds.hold import Hold
-from onethrone.nemesis.kinds.host_clock import HostClockFault
-from onethrone.nemesis.kinds.host_kill import HostKill
-from onethrone.nemesis.kinds.interface import CONVERGED, Effects, Fault, FaultError, Kind, Param, Request, When
-from onethrone.nemesis.kinds.kill import Kill
-from onethrone.nemesis.kinds.loss import PacketLoss
-from onethrone.nemesis.kinds.partition import Partition
-from onethrone.nemesis.kinds.pause import Pause
-from onethrone.nemesis.kinds.power_cut import PowerCut
-from onethrone.nemesis.kinds.rate import Rate
-from onethrone.nemesis.kinds.refuse import Refuse
-from onethrone.nemesis.kinds.reorder import Reorder
-from onethrone.nemesis.kinds.rolling_restart import RollingRestart
-from onethrone.nemesis.kinds.slow import Slow
-from onethrone.nemesis.kinds.step_down import StepDown
-from onethrone.nemesis.kinds.stop import Stop
-from onethrone.nemesis.kinds.upgrade import RollingUpgrade, Upgrade
+from onethrone.nemesis import grudges, kinds, targets
+from onethrone.nemesis.kinds import backends
+from onethrone.nemesis.kinds.backends import Backend
+from onethrone.nemesis.kinds.interface import CONVERGED, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.targets import ClusterView
 
 __all__ = [
+    "BACKENDS",
     "CONVERGED",
     "KINDS",
+    "DeclarationError",
+    "Draw",
     "Fault",
     "FaultError",
     "Kind",
@@ -86,10 +65,13 @@ __all__ = [
     "ResolvedFault",
     "When",
     "check",
+    "check_actions",
     "conflicts",
     "default_kinds",
     "describe_changes",
+    "is_refusal",
     "kind_noun",
+    "kinds_in",
     "mistakes",
     "register",
     "resolve",
@@ -108,23 +90,74 @@ WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60
 """The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
 
 KINDS: dict[str, Kind] = {}
-"""The registry, in the order in which kinds were registered.  What a seed draws depends on the order."""
+"""Every kind of `nemesis.kinds`, by its name."""
+BACKENDS: dict[str, Backend] = {}
+"""The back ends of all kinds, by their names."""
+
+_DRAW_ORDER = (
+    "partition", "flap", "loss", "rate", "slow", "delay", "reorder", "duplicate", "corrupt", "kill", "stop",
+    "host-kill", "pause", "clock", "cold-start", "rolling-restart", "hold", "disk-full", "step-down", "freeze",
+    "power-cut", "host-clock", "disk-slow", "disk-failing", "disk-lying", "refuse", "wipe", "restore", "truncate",
+    "bitflip", "cut-port", "cut-clients", "upgrade", "rolling-upgrade",
+)  # fmt: skip
+"""What a seed draws depends on the order of `KINDS`, so that of release 0.3 is frozen.  Later kinds are not listed:
+they follow in the order of their modules' names."""
+
+
+class DeclarationError(TypeError):
+    """The declaration of a kind is incomplete or wrong.  The message names the class and every problem."""
 
 
 def register(kind: Kind) -> None:
-    """Add a kind.  Raises ValueError if its name is taken."""
-    if kind.name in KINDS:
-        raise ValueError(f"the kind {kind.name!r} is registered twice")
+    """Add a kind.  Raises DeclarationError."""
+    if problems := list(kind.declaration_problems()) or list(dict.fromkeys(_registration_problems(kind))):
+        raise DeclarationError(f"{type(kind).__module__}.{type(kind).__name__}: {'; '.join(problems)}")
     KINDS[kind.name] = kind
+    BACKENDS.update((backend.name, backend) for backend in kind.backends)
 
 
-for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorder(), Duplicate(), Corrupt(),
-              Kill(), Stop(), HostKill(), Pause(), ServerClockFault(), ColdStart(), RollingRestart(), Hold(),
-              DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
-              DiskSlow(), DiskFailing(), DiskLying(), Refuse(),
-              Wipe(), Restore(), Truncate(), BitFlip(),
-              CutPort(), CutClients(), Upgrade(), RollingUpgrade()):  # fmt: skip
-    register(_kind)
+def _registration_problems(kind: Kind) -> Iterator[str]:
+    """What clashes with other kinds, and why a storm would draw invalid faults of this one."""
+    if kind.name in KINDS:
+        yield f"the name {kind.name!r} is taken"
+    for backend in kind.backends:
+        if BACKENDS.get(backend.name, backend) != backend:
+            yield f"another back end is called {backend.name!r}"
+        if not (backend.test or backend in vars(backends).values()):
+            yield f"its back end {backend.name!r} has no `test`"
+    rng = random.Random(0)
+    for template in kind.templates:
+        if template.kind != kind.name:
+            yield f"one of its templates is of the kind {template.kind!r}"
+        aim = template.targets or ("leader" if template in kind.permanent else "")
+        fault = Fault("f1", kind.name, 1.0, 1.0, aim, template.shape, kind.draw(rng, template.variant))
+        yield from (f"it draws an invalid fault: {error}" for error in _mistakes(fault, kind))
+
+
+def kinds_in(module: ModuleType) -> list[Kind]:
+    """The kinds that a module defines.  A class without a name is only a base, if others derive from it."""
+    classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, Kind)]
+    defined = [cls for cls in classes if cls.__module__ == module.__name__]
+    return [cls() for cls in defined if "name" in vars(cls) or not cls.__subclasses__()]
+
+
+def _register_all() -> None:
+    modules = [
+        importlib.import_module(info.name) for info in pkgutil.iter_modules(kinds.__path__, f"{kinds.__name__}.")
+    ]
+    position = {name: index for index, name in enumerate(_DRAW_ORDER)}
+    declared = [kind for module in modules for kind in kinds_in(module)]
+    for kind in sorted(declared, key=lambda kind: position.get(getattr(kind, "name", ""), len(position))):
+        register(kind)
+
+
+def check_actions() -> None:
+    """Check that hosts know the requests of every kind.  Raises DeclarationError."""
+    from onethrone.nemesis.injector.actions import ACTIONS  # slow to import, and only runs on hosts need it
+
+    for kind in KINDS.values():
+        if "by" not in kind.request and (do := kind.request["do"]) not in ACTIONS:
+            raise DeclarationError(f"{kind.name}: no action does {do!r}; there are: {', '.join(ACTIONS)}")
 
 
 def kind_noun(name: str) -> str:
@@ -141,19 +174,24 @@ def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
     return "; ".join(f"{host}: {text}" if len(changes) > 1 else text for host, text in changes.items() if text)
 
 
-def default_kinds() -> list[str]:
-    """The kinds that a storm draws from when none are asked for."""
-    return [name for name, kind in KINDS.items() if kind.by_default]
+def is_refusal(name: str) -> bool:
+    """Whether the links of this kind of fault refuse connections, instead of falling silent."""
+    return name in KINDS and KINDS[name].refuses
 
 
-def conflicts(kinds: Collection[str]) -> list[str]:
+def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
+    """The kinds that are drawn in any of these places when none are asked for."""
+    return [name for name, kind in KINDS.items() if kind.drawn & where]
+
+
+def conflicts(names: Collection[str]) -> list[str]:
     """Why faults of these kinds cannot be in one run on hosts; empty if they can."""
     return [
         f"{kind} and {other} cannot be in one run: {reason}"
-        for kind in kinds
+        for kind in names
         if kind in KINDS
         for other, reason in KINDS[kind].conflicts.items()
-        if other in kinds
+        if other in names
     ]
 
 
@@ -205,8 +243,13 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         return value
 
     def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
-        """One request for each host that has to act.  `addresses` has all IP addresses of each host, as literals."""
-        return self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
+        """One request for each host that has to act.  `addresses` has all IP addresses of each host, as literals.
+
+        Where there is a choice of back ends, each request lists their names as `backends`.
+        """
+        requests = self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
+        names = [backend.name for backend in self.kind.backends]
+        return {host: request | {"backends": names} for host, request in requests.items()} if names[1:] else requests
 
     def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
         """The requests that undo the fault, addressed like those that started it."""
@@ -225,8 +268,11 @@ def check(fault: Fault) -> None:
 
 def mistakes(fault: Fault) -> list[FaultError]:
     """Everything that is wrong with a fault, but for mistakes that only show once the others are corrected."""
+    return _mistakes(fault, KINDS.get(fault.kind))
+
+
+def _mistakes(fault: Fault, kind: Kind | None) -> list[FaultError]:
     errors = []
-    kind = KINDS.get(fault.kind)
     if kind is None:
         errors.append(FaultError("kind", f"there is no kind {fault.kind!r}; there are: {', '.join(KINDS)}"))
     if not _ID.fullmatch(fault.id):
@@ -347,3 +393,6 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
 
 def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
     return tuple(server for server in servers if server in links)
+
+
+_register_all()

@@ -62,10 +62,6 @@ SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 30, 30.0
 TEMPLATE_DETECT_S = 1.5
 """The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
 
-ALSO_BY_DEFAULT = ("refuse",)
-"""The kinds that are drawn by default only where there is a lease."""
-ON_REQUEST = ("clock",)
-"""The kinds that hit candidates only if they are asked for.  Whether one works shows only once the candidate runs."""
 CUT, REFUSE, PAUSE, KILL, STOP = ("partition",), ("refuse",), ("pause", "freeze"), ("kill", "power-cut"), ("stop",)
 
 

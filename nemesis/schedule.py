@@ -257,10 +257,6 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """For each id that a history of this schedule may name, the fault that it is a part of (`Kind.parts`)."""
         return {part.id: fault for fault in self.faults for part in KINDS[fault.kind].parts(fault, self.servers)}
 
-    def needs(self, capability: str) -> bool:
-        """Whether a fault of it needs this capability of the hosts."""
-        return any(KINDS[fault.kind].needs == capability for fault in self.faults)
-
     def phases(self) -> list[tuple[float, str]]:
         """When each phase begins: (seconds, name)."""
         return [
@@ -289,12 +285,10 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """
         refusals = []
         for kind in dict.fromkeys(fault.kind for fault in self.faults):
-            needs = KINDS[kind].needs
             exposed = self.hosts_exposed(kind, ClusterView(tuple(capabilities), candidates=candidates))
             hosts: dict[str, list[str]] = {}
             for host, capable in capabilities.items():
-                reason = capable.get(needs, f"its injector knows nothing of {needs}") if needs else ""
-                if reason and host in exposed:
+                if (reason := KINDS[kind].why_not(capable)) and host in exposed:
                     hosts.setdefault(reason, []).append(host)
             ids = ", ".join(fault.id for fault in self.faults if fault.kind == kind)
             refusals += [f"{', '.join(names)} cannot do {kind} ({ids}): {reason}" for reason, names in hosts.items()]

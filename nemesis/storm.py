@@ -23,7 +23,7 @@ The rules:
     both directions).  Otherwise there would be no healthy majority during majority recovery.
 6.  In every second run that has the time, one round is a single fault of 20 to 60 s (`Kind.long`).  The wait after it
     shows how servers recover that have backed off.
-7.  A new kind changes what every seed draws.
+7.  What a seed draws depends on the kinds that it may use, and on no others.
 8.  If a system declares how long it takes to elect a leader after a start (`restart_s`), each storm that has the time
     includes a single fault during which that happens (`Kind.restarting`).  It and the long fault come early, so that
     a slow run does not leave them out, but after the first held faults, which leave a later epoch on the disks.
@@ -48,14 +48,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
-
-NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "faketime", "netem", "mount", "step-down"
-FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
-DATA_DIR, DATA_COPY = "data-dir", "data-copy"
-RELEASES = "releases"
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
@@ -123,21 +119,49 @@ def _in_order(templates: Iterable[FaultTemplate]) -> list[FaultTemplate]:
     return sorted(templates, key=lambda template: template.rank)
 
 
+class Pace(NamedTuple):
+    """How fast the system under test is, in seconds.
+
+    Attributes:
+        detect_s: How long the ensemble takes to notice that its leader is gone.
+        settle_s: About how long the ensemble takes to converge after a burst.
+        recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
+        restart_s: How long servers that start together take to elect a leader; 0 if unknown.
+    """
+
+    detect_s: float = 1.5
+    settle_s: float = SETTLE_S
+    recovery_s: float | None = None
+    restart_s: float = 0.0
+
+
+class Variety(NamedTuple):
+    """How often the faults of one server, other than deposing ones, depart from the times of their bursts.
+
+    Attributes:
+        lasting: The probability that such a fault outlasts its burst.
+        triggers: The probability that it waits for one of the `events`.
+        events: The events that the system under test reports.
+    """
+
+    lasting: float = 0.0
+    triggers: float = 0.0
+    events: Sequence[str] = ()
+
+
+USUAL_PACE, NO_VARIETY = Pace(), Variety()
+
+
 def draw(
     seed: int,
     servers: int,
     duration_s: float = 60.0,
     *,
-    capabilities: Collection[str] = (NFT, TBF, FRAMES, FAKETIME),
+    capabilities: Collection[str] = (NFT.name, TBF.name, FRAMES.name, FAKETIME.name),
     kinds: Collection[str] = (),
-    detect_s: float = 1.5,
-    settle_s: float = SETTLE_S,
-    recovery_s: float | None = None,
+    pace: Pace = USUAL_PACE,
+    variety: Variety = NO_VARIETY,
     tolerated_failures: int | None = None,
-    restart_s: float = 0.0,
-    lasting: float = 0.0,
-    triggers: float = 0.0,
-    events: Sequence[str] = (),
     isolate_leader: bool | None = None,
 ) -> Schedule:
     """Draw a schedule.
@@ -146,16 +170,11 @@ def draw(
         seed: The source of all choices.
         servers: The number of voters.
         duration_s: The time limit of the whole schedule.
-        capabilities: What every host can do (`Kind.needs`).
-        kinds: The kinds to draw from.  Empty means all that the hosts support and that are drawn `by_default`.
-        detect_s: How long the ensemble takes to notice that its leader is gone.
-        settle_s: About how long the ensemble takes to converge after a burst.
-        recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
+        capabilities: What every host can do (`Kind.backends`).
+        kinds: The kinds to draw from.  Empty means the `default_kinds` that the hosts support.
+        pace: How fast the system is.
+        variety: How often rules 4 and 9 apply.
         tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
-        restart_s: How long servers that start together take to elect a leader; 0 if unknown.
-        lasting: The probability that a fault of one server, other than a deposing one, outlasts its burst.
-        triggers: The probability that such a fault waits for one of the `events`.
-        events: The events that the system under test reports.
         isolate_leader: Whether rule 10 applies.  Default: if partitions are among the kinds.
 
     Raises:
@@ -164,43 +183,45 @@ def draw(
     check_kinds(kinds, capabilities)
     if servers < 3:
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
-    burst_s = _burst_s(detect_s, settle_s)
-    _check_duration(duration_s, recovery_s, burst_s)
-    requested = kinds or default_kinds()
-    usable = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in requested]
+    _check_duration(duration_s, pace)
+    requested, detect_s = kinds or default_kinds(), pace.detect_s
+    usable = [name for name, kind in KINDS.items() if name in requested and kind.works_with(capabilities)]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {usable}")
-
-    sure_s = _sure_storm_s(duration_s, recovery_s)
-    singles = _long(random.Random(f"long {seed} {servers}"), usable, min(sure_s / 2, sure_s - burst_s))
-    room_s = sure_s - burst_s - sum(fault.for_s or 0 for fault in singles)
-    singles += _restarting(random.Random(f"restart {seed} {servers}"), usable, restart_s, room_s)
 
     isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
     tolerated = (servers - 1) // 2 if tolerated_failures is None else tolerated_failures
     last = _permanent(rng, usable, tolerated, isolate_leader)
-    majority_s, everyone_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
-    rest_s = PERMANENT_APART_S * len(last) + majority_s + everyone_s
+    majority_s, full_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
+    rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
-    rounds = _rounds(rng, usable, singles, detect_s)
-    if triggers and events:
-        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, triggers, events)
+    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), detect_s)
+    if variety.triggers and variety.events:
+        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, variety)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
-    faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, lasting)
+    faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
-    faults.sort(key=lambda fault: fault.at_s)
     majority_at_s = round(storm_end_s + PERMANENT_APART_S * len(last), 3)
-    full_recovery_at_s, end_s = round(majority_at_s + majority_s, 3), round(majority_at_s + majority_s + everyone_s, 3)
     return Schedule(
         seed=seed,
         servers=servers,
-        duration_s=end_s,
+        duration_s=round(majority_at_s + majority_s + full_s, 3),
         warm_up_s=WARM_UP_S,
         majority_at_s=majority_at_s,
-        full_recovery_at_s=full_recovery_at_s,
-        faults=numbered(faults),
+        full_recovery_at_s=round(majority_at_s + majority_s, 3),
+        faults=numbered(sorted(faults, key=lambda fault: fault.at_s)),
         until=CONVERGED,
         limit_s=duration_s,
     )
+
+
+def _singles(seed: int, servers: int, usable: Collection[str], duration_s: float, pace: Pace) -> list[Fault]:
+    """The faults of rules 6 and 8.  They have to fit even if both recovery phases take as long as they may."""
+    recovery_s = min(30.0, duration_s / 5) if pace.recovery_s is None else pace.recovery_s
+    storm_s = duration_s - WARM_UP_S - 2 * recovery_s
+    room_s = storm_s - _burst_s(pace)
+    singles = _long(random.Random(f"long {seed} {servers}"), usable, min(storm_s / 2, room_s))
+    room_s -= sum(fault.for_s or 0 for fault in singles)
+    return singles + _restarting(random.Random(f"restart {seed} {servers}"), usable, pace.restart_s, room_s)
 
 
 class Round(NamedTuple):
@@ -268,26 +289,18 @@ def _fault_s(detect_s: float) -> float:
     return DETECTED * detect_s + 1.0
 
 
-def _burst_s(detect_s: float, settle_s: float) -> float:
+def _burst_s(pace: Pace) -> float:
     """About how long a burst takes, until the cluster has converged."""
-    return 0.4 + _fault_s(detect_s) + settle_s
+    return 0.4 + _fault_s(pace.detect_s) + pace.settle_s
 
 
-def _check_duration(duration_s: float, recovery_s: float | None, burst_s: float) -> None:
+def _check_duration(duration_s: float, pace: Pace) -> None:
     """A recovery phase ends with convergence, so it rarely takes longer than a burst, however long the bounds are."""
-    phase_s = burst_s if recovery_s is None else min(burst_s, recovery_s)
+    burst_s = _burst_s(pace)
+    phase_s = burst_s if pace.recovery_s is None else min(burst_s, pace.recovery_s)
     least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + burst_s + 2 * phase_s))
     if duration_s < least_s:
         raise TooShort(f"{duration_s:g} s is too short for a storm and two recovery phases; use {least_s:g} s or more")
-
-
-def _recovery_s(duration_s: float, recovery_s: float | None) -> float:
-    return min(30.0, duration_s / 5) if recovery_s is None else recovery_s
-
-
-def _sure_storm_s(duration_s: float, recovery_s: float | None) -> float:
-    """The time that is left for the storm even if both recovery phases take as long as they may."""
-    return duration_s - WARM_UP_S - 2 * _recovery_s(duration_s, recovery_s)
 
 
 class TemplatePool:
@@ -367,13 +380,11 @@ def _restarting(rng: random.Random, usable: Collection[str], restart_s: float, r
     return [_timed(rng, rng.choice(templates), 0, for_s)] if templates and 0 < for_s <= room_s else []
 
 
-def _with_triggers(
-    rng: random.Random, rounds: Iterable[Round], detect_s: float, probability: float, events: Sequence[str]
-) -> Iterator[Round]:
+def _with_triggers(rng: random.Random, rounds: Iterable[Round], detect_s: float, variety: Variety) -> Iterator[Round]:
     """The rounds, with some faults of bursts waiting for events, also for those of the election after the burst."""
     until_s = _fault_s(detect_s) + detect_s
     for round_ in rounds:
-        rest = [_triggered(rng, fault, until_s, probability, events) for fault in round_.faults[1:]]
+        rest = [_triggered(rng, fault, until_s, variety.triggers, variety.events) for fault in round_.faults[1:]]
         yield round_._replace(faults=round_.faults[:1] + rest)
 
 
@@ -411,6 +422,7 @@ def _permanent(
             at_s=PERMANENT_APART_S * index,
             targets=target,
             shape=template.shape,
+            params=KINDS[template.kind].draw(rng, template.variant),
         )
         for index, (target, template) in enumerate(zip(targets, chosen, strict=False))
     ]
@@ -421,6 +433,5 @@ def check_kinds(kinds: Collection[str], capabilities: Collection[str]) -> None:
     for kind in kinds:
         if kind not in KINDS:
             raise ScheduleError(f"there is no kind {kind!r} of fault; there are: {', '.join(KINDS)}")
-        needs = KINDS[kind].needs
-        if needs and needs not in capabilities:
-            raise ScheduleError(f"{kind} needs {needs}, which not all hosts have")
+        if not KINDS[kind].works_with(capabilities):
+            raise ScheduleError(f"{kind} needs {KINDS[kind].needs}, which not all hosts have")

@@ -29,8 +29,7 @@ from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, run_op_value, usable_capabilities
 from onethrone.harness.systems import registry
-from onethrone.nemesis import lease_storm
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -109,7 +108,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     unjudged = {
         name: why for name, why in (_unjudged(run) if run else {}).items() if name in catalog.promises_of(election)
     }
-    usual = [*default_kinds(), *(lease_storm.ALSO_BY_DEFAULT if has_lease else ())]
+    usual = default_kinds(Draw.STORES | Draw.CANDIDATES if has_lease else Draw.SERVERS)
     fault_sets = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     wanted = {kind for kinds in fault_sets.values() for kind in kinds}
     return TargetForecast(
@@ -131,9 +130,10 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
 def _impossible(run: Plan) -> dict[str, str]:
     """The kinds of fault that need something that the system lacks, each with the reason."""
     system = system_of(run)
+    perfect_hosts = {host: dict.fromkeys(BACKENDS, "") for host in host_names(run)}
     impossible = {
-        host: {name: why for name, kind in KINDS.items() if (why := of_host.get(kind.needs))}
-        for host, of_host in usable_capabilities({host: {} for host in host_names(run)}, system).items()
+        host: {name: why for name, kind in KINDS.items() if (why := kind.why_not(of_host))}
+        for host, of_host in usable_capabilities(perfect_hosts, system).items()
     }
     return in_every_role(system, impossible)
 

@@ -30,7 +30,7 @@ from onethrone.harness.series.child import last_line
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.schedule import Schedule
 
 USUALLY_S = 10.0
@@ -79,7 +79,7 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
 def _lacking(kinds: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
     for kind in kinds:
         for host, of_host in capabilities.items():
-            if why := of_host.get(KINDS[kind].needs):
+            if why := KINDS[kind].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
                 yield kind, f"{host} cannot do {kind}: {why}"
 
 

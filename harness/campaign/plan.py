@@ -67,8 +67,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
-from onethrone.nemesis import lease_storm
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
@@ -430,7 +429,8 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         )
         if system.profile().lease and plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS).items():
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
-            reasons = dict.fromkeys(lease_storm.ON_REQUEST, why) | reasons
+            not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
+            reasons = dict.fromkeys(not_for_candidates, why) | reasons
     return reasons
 
 
@@ -748,7 +748,7 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
 
 def _why_too_short(run: Plan) -> str:
     try:
-        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {kind.needs for kind in KINDS.values()})
+        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), set(BACKENDS))
     except UsageError as error:
         return error.message
     return ""

@@ -22,8 +22,9 @@ from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privilege
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.injector import capabilities as probe
+from onethrone.nemesis.kinds.backends import Backend
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
@@ -35,18 +36,6 @@ _PROBE = Path(probe.__file__)
 _PROBE_DEADLINE_S = 90.0
 _CLOCK_EXCHANGES = 15
 _CLOCK_SERVER = "import sys, time\nfor line in iter(sys.stdin.readline, ''):\n  print(time.time_ns(), flush=True)"
-_IN_CONTAINER = "Root lacks a capability on the host; in a container: --cap-add "
-_REMEDIES = {
-    "nft": "Install nftables on the host (Debian: apt-get install nftables), and see that root may use it.",
-    "netem": "The host's kernel needs the module sch_netem (Debian: linux-image-amd64; modprobe sch_netem).",
-    "dup": "The host's kernel needs the module nft_dup_ipv4 (modprobe nft_dup_ipv4).",
-    "tbf": "The host's kernel needs the module sch_tbf (modprobe sch_tbf), and the host iproute2.",
-    "frames": f"{_IN_CONTAINER}NET_RAW.",
-    "mount": f"{_IN_CONTAINER}SYS_ADMIN.",
-    "device-mapper": "The host needs e2fsprogs, and its kernel the modules dm_delay, dm_flakey and loop.",
-    "faketime": "Install libfaketime on the host (Debian: apt-get install faketime).",
-}
-_NETWORK_CAPABILITIES = ("nft", "dup", "netem", "tbf")
 _PACKAGES = {"ip": "iproute2", "tc": "iproute2", "timeout": "coreutils", "sha256sum": "coreutils"}
 
 
@@ -152,7 +141,9 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
         return
     add("fine", "Python " + ".".join(map(str, numbers)))
 
-    probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory)  # as rule 4 of `root` says
+    tests = [f"{name}={backend.test}" for name, backend in BACKENDS.items() if backend.test]
+    # With a deadline on the host, as rule 4 of `root` says.
+    probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory, *tests)
     answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
     _read_probe(json.loads(answer.stdout), report, directory, add)
     if report.usable:
@@ -167,20 +158,24 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
         add("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
 
 
+def _remedy(backend: Backend, reason: str) -> str:
+    """What to do about a host that lacks the back end for this reason."""
+    if backend.privilege and ("not permitted" in reason or not backend.remedy):
+        return f"Root lacks a capability on the host; in a container: --cap-add {backend.privilege}."
+    return backend.remedy
+
+
 def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: _AddFinding) -> None:
     report.capabilities = facts.pop("capabilities")
     report.facts = facts
     for capability, reason in report.capabilities.items():
-        kinds = [kind.name for kind in KINDS.values() if kind.needs == capability]
+        backend = BACKENDS.get(capability)
+        kinds = [name for name, kind in KINDS.items() if backend in kind.backends and kind.why_not(report.capabilities)]
         if not reason:
             add("fine", f"{capability} works")
-        elif kinds:
-            prerequisite = {"frames": "tbf", "dup": "nft"}.get(capability, capability)
-            cause = prerequisite if report.capabilities[prerequisite] else capability
-            remedy = _REMEDIES[cause]
-            if "not permitted" in reason and cause in _NETWORK_CAPABILITIES:
-                remedy = f"{_IN_CONTAINER}NET_ADMIN."
-            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", remedy)
+        elif backend and kinds:
+            cause = BACKENDS[backend.builds_on] if report.capabilities.get(backend.builds_on) else backend
+            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", _remedy(cause, reason))
         else:
             add("fine", f"no {capability} ({reason}), which no fault needs")
     clock_problem = clock_permission.obstacle(facts)

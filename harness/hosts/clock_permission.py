@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.injector.capabilities import boot_id
-from onethrone.nemesis.storm import HOST_CLOCK
+from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
 NOT_ALLOWED = "nobody allowed it: add --allow-host-clock, or allow_host_clock = true under [hosts] in the plan"
 
@@ -27,4 +27,4 @@ def obstacle(facts: Mapping[str, Any]) -> str:
 
 def capabilities(facts: Mapping[str, Any], allowed: bool) -> dict[str, str]:
     """The capability of a host with these facts: "", or the reason why it is not there."""
-    return {HOST_CLOCK: obstacle(facts) or ("" if allowed else NOT_ALLOWED)}
+    return {HOST_CLOCK.name: obstacle(facts) or ("" if allowed else NOT_ALLOWED)}

@@ -24,7 +24,7 @@ from onethrone.harness.systems import conformance, extra_options, registry
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import KINDS, conflicts
-from onethrone.nemesis.storm import HOST_CLOCK
+from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
 Server = TypeVar("Server", str, int)
 
@@ -98,7 +98,7 @@ def _incompatible_kinds(plan: Plan) -> Iterator[str]:
     if not plan.nemesis.schedule and not plan.hosts.simulated:
         yield from conflicts(plan.nemesis.kinds)
         for kind in plan.nemesis.kinds:
-            if kind in KINDS and KINDS[kind].needs == HOST_CLOCK and not plan.hosts.allow_host_clock:
+            if kind in KINDS and HOST_CLOCK in KINDS[kind].backends and not plan.hosts.allow_host_clock:
                 yield f"{kind}: {clock_permission.NOT_ALLOWED}"
 
 

@@ -26,16 +26,13 @@ def draw(
     cannot: Collection[str] = (),
     typical_boot_s: float = 0.0,
     restart_s: float = 0.0,
-    lasting: float = 0.0,
-    triggers: float = 0.0,
-    events: Collection[str] = (),
+    variety: storm.Variety = storm.NO_VARIETY,
     isolate_leader: bool | None = None,
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
     `capabilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
-    `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
-    (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
+    `cannot` kinds that make no sense for the system.  For the rest see `nemesis.storm.draw`.  Raises ScheduleError.
     """
     run_op = msgspec.convert(run, schema.RunOp)
     if cannot:
@@ -46,14 +43,9 @@ def draw(
         duration_s,
         capabilities=capabilities,
         kinds=kinds,
-        detect_s=detect_s,
-        recovery_s=recovery_phase_s(run),
+        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s),
+        variety=variety,
         tolerated_failures=run_op.quorums().tolerated_failures(),
-        settle_s=storm.SETTLE_S + typical_boot_s,
-        restart_s=restart_s,
-        lasting=lasting,
-        triggers=triggers,
-        events=tuple(events),
         isolate_leader=isolate_leader,
     )
 
@@ -86,4 +78,4 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
 
 
 def _possible_kinds(capabilities: Collection[str]) -> list[str]:
-    return [kind for kind in default_kinds() if not KINDS[kind].needs or KINDS[kind].needs in capabilities]
+    return [kind for kind in default_kinds() if KINDS[kind].works_with(capabilities)]

@@ -54,8 +54,6 @@ PROBLEMS_MAX = 50
 """Maximum number of mistakes that are listed."""
 _PHASES = ("majority_at_s", "everyone_at_s", "duration_s")
 _SHORT_KEYS = {"at": "at_s", "for": "for_s"}
-_OTHER_WORDS = {"restart": "stop", "crash": "kill", "reboot": "host-kill", "isolate": "partition", "latency": "delay"}
-"""What people call some kinds.  By its spelling, "restart" is closest to `restore`, which changes data."""
 _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
@@ -264,7 +262,8 @@ def _with_usual_targets(fault: Fault) -> Fault:
 def _explain(fault: Fault, error: faults.FaultError) -> str:
     """For a misspelled kind or target, the closest one says more than the list of all."""
     if error.field == "kind":
-        closest = toml.did_you_mean(_OTHER_WORDS.get(fault.kind, fault.kind[:50]), KINDS)
+        meant = next((name for name, kind in KINDS.items() if fault.kind in kind.synonyms), fault.kind[:50])
+        closest = toml.did_you_mean(meant, KINDS)
         return f"there is no kind {fault.kind!r:.50}{closest}"
     if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)

@@ -8,24 +8,21 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.nemesis.faults import KINDS, describe_changes, kind_noun
+from onethrone.nemesis.faults import KINDS, describe_changes, is_refusal, kind_noun
 from onethrone.nemesis.formatting import describe_trigger, join_names
-from onethrone.nemesis.kinds.interface import on_port
+from onethrone.nemesis.kinds.interface import STYLES, on_port
 
 LINKS_NAMED_MAX = 5
 """Maximum number of hosts whose links a description lists.  Above that, it counts the links."""
 EVIDENCE_MAX = 400
 """Maximum length of one host's evidence."""
 
-_STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock"}
-"""The style for each effect, for kinds of fault that this version does not know."""
-
 
 def style(fault: InjectedFault) -> str:
     """How the fault is drawn: "cut", "down", "paused", "clock", "poor" or "other"."""
     if fault.kind in KINDS:
         return KINDS[fault.kind].style
-    return next((_STYLES[name] for effect in fault.effects for name in effect if name in _STYLES), "other")
+    return next((STYLES[name] for effect in fault.effects for name in effect if name in STYLES), "other")
 
 
 def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
@@ -46,7 +43,7 @@ def cut_off(fault: InjectedFault) -> str:
     if (both := sides(fault)) is None:
         return ""
     smaller, larger = both
-    verb = "refused by" if fault.kind == "refuse" else "cut off from"
+    verb = "refused by" if is_refusal(fault.kind) else "cut off from"
     port = on_port(fault.parameters)
     return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} {verb} {join_names(larger)}{port}"
 

@@ -32,6 +32,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.nemesis.kinds.backends import Backend
 
 
 @dataclass(frozen=True)
@@ -50,6 +51,10 @@ class Cluster:
     """Whether the run's files stay on the hosts."""
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
+
+    def hosts_with(self, backend: Backend) -> list[str]:
+        """The hosts that have this back end."""
+        return [host for host, of_host in self.capabilities.items() if of_host.get(backend.name) == ""]
 
 
 @contextlib.contextmanager

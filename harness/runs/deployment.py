@@ -46,12 +46,14 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.log_parsing import exit_reason, sample_line
 from onethrone.harness.systems.reports import ReportedError
-from onethrone.nemesis.faults import Request, When
+from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
+from onethrone.nemesis.kinds.backends import FAKETIME
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
 
-CLOCK_ACTIONS = ("clock", "host-clock")  # requests after which a server's lines may have wrong times
+CLOCK_ACTIONS = {kind.request["do"] for kind in KINDS.values() if kind.effect == "clock"}
+"""The requests after which a server's lines may have wrong times."""
 
 ANSWER_S = 10.0
 """Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
@@ -198,14 +200,12 @@ class Deployment:
 
     # ---- servers -----------------------------------------------------------------------------------------------------
 
-    def mount_data(self, deadline_s: float, *, mapped: bool) -> None:
-        """Give the data of each server a small file system of its own, which may be filled or, if `mapped`, whose disk
-        may be slow or fail.  Raises HostError."""
-        requests = {
-            host: Request(do="mount", path=f"{self._directory}/{server.data_dir}", mapped=mapped)
-            for host, server in self._servers.items()
-        }
-        self._request_all(requests, deadline_s)
+    def prepare_backends(self, deadline_s: float) -> None:
+        """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
+        for backend in BACKENDS.values():
+            if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
+                paths = {host: f"{self._directory}/{self._servers[host].data_dir}" for host in hosts}
+                self._request_all({host: Request(do=backend.prepare, path=paths[host]) for host in hosts}, deadline_s)
 
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
         """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
@@ -308,7 +308,7 @@ class Deployment:
         """The server of a release, as the injector starts it."""
         spec = release.system.server(host)
         command = spec.command
-        has_faketime = not self._cluster.capabilities[host].get("faketime", "unknown")
+        has_faketime = host in self._cluster.hosts_with(FAKETIME)
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
@@ -372,7 +372,11 @@ class Deployment:
         return answers
 
     def _completed(self, host: str, request: Request) -> Request:
-        """The request, with what a kind of fault cannot know: the system's releases, and its ports for clients."""
+        """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
+        for name in request.get("backends", ()):
+            if host in self._cluster.hosts_with(BACKENDS[name]):
+                request = {**request, "backend": name}
+                break
         if request["do"] == "upgrade":
             release = self._releases[request["version"]]
             fields = releases.switch_fields(host, self._directory, release, self._releases.values())

@@ -26,14 +26,11 @@ from onethrone.harness.systems.interface import (
     Node,
     System,
 )
-from onethrone.nemesis import grudges, storm
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis import grudges
+from onethrone.nemesis.faults import BACKENDS, KINDS, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
-COMMON_CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
-"""Capabilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked
-for."""
 RUN = "RUN"
 """Stands for the name of the run's folder."""
 FOREIGN = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
@@ -59,7 +56,9 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     if isinstance(system, AttachedSystem) or not plan.attach.enabled:
         programs.require_files(system, ensemble.nodes)
     kinds = plan.nemesis.kinds if fixed_schedule is None else [fault.kind for fault in fixed_schedule.faults]
-    assumed = dict.fromkeys([*COMMON_CAPABILITIES, *(KINDS[kind].needs for kind in kinds)], "")
+    # What these hosts really have shows only when a run tries.
+    asked_for = {backend for kind in kinds for backend in KINDS[kind].backends}
+    assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)

@@ -18,14 +18,12 @@ from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import storm, target_lists
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, FaultError, check, conflicts
+from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, TARGETS
 
-PREPARED = (storm.FAKETIME, storm.MOUNT, storm.DEVICE_MAPPER, storm.DATA_COPY)
-"""The capabilities that are set up before a server starts."""
 UNANNOUNCED = "it has to be prepared before the servers start"
 WORDS = tuple(word for word in TARGETS if word != REPORTER)
 TURN = 4
@@ -49,8 +47,8 @@ class LiveFaults:
         self._system = system
         self._ensemble = ensemble
         self._hosts = host_names(plan)
-        self._prepared = {KINDS[kind].needs for kind in plan.nemesis.kinds if kind in KINDS}.intersection(PREPARED)
-        unprepared = set(PREPARED) - self._prepared
+        announced = {backend for kind in plan.nemesis.kinds if kind in KINDS for backend in KINDS[kind].backends}
+        unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in announced}
         self.capabilities = {
             host: {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in own.items()}
             for host, own in capabilities.items()
@@ -60,10 +58,6 @@ class LiveFaults:
         empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
         self.schedule = Recording(empty).schedule(0.0)
         self.check_kinds(plan.nemesis.kinds)
-
-    def needs(self, capability: str) -> bool:
-        """Whether the hosts have to be prepared for this capability."""
-        return capability in self._prepared
 
     def request(
         self, kind: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
@@ -160,8 +154,7 @@ class LiveFaults:
         return target
 
     def _refusal(self, kind: str, host: str) -> str:
-        needs = KINDS[kind].needs
-        lacking = self.capabilities[host].get(needs, f"its injector knows nothing of {needs}") if needs else ""
+        lacking = KINDS[kind].why_not(self.capabilities[host])
         return self._system.server(host).unsupported_faults.get(kind) or lacking
 
     def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:

@@ -45,10 +45,10 @@ from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.kinds.backends import RELEASES
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.scheduler import Commands, RecordOp
-from onethrone.nemesis.storm import RELEASES
 from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
 from onethrone.nemesis.timeline import PHASE, START, STOP, ScheduleCursor, TimelineEntry
 
@@ -198,7 +198,7 @@ class LiveNemesis(NemesisDriver):
             HarnessError: No leader came, or the hosts did not verify the fault.  It has been undone.
         """
         request = self._live_faults.request(kind, targets, shape, params or {}, for_s)
-        if KINDS[kind].needs == RELEASES:
+        if RELEASES in KINDS[kind].backends:
             self._live_faults.check_kinds([kind])
             self._live_faults.prepare([request])
         self._own.cancel = self._interruption

@@ -29,8 +29,8 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems import mixed, notation
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.kinds.backends import RELEASES
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class Releases(contextlib.ExitStack):
 
 def versions_in(faults: Iterable[Fault]) -> list[str]:
     """The releases that these faults name, each once."""
-    return list(dict.fromkeys(fault.params["version"] for fault in faults if KINDS[fault.kind].needs == storm.RELEASES))
+    return list(dict.fromkeys(fault.params["version"] for fault in faults if RELEASES in KINDS[fault.kind].backends))
 
 
 def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:

@@ -81,9 +81,10 @@ from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import UnusableClients, Workload
-from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis import lease_storm
+from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.backends import DATA_COPY
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import UndoFailure
@@ -216,6 +217,7 @@ def execute(
 
 def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     """Refuse a schedule that no hosts could run, before any are created.  Returns the one that the plan names."""
+    check_actions()
     schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
@@ -224,7 +226,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
-        run_schedule.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
+        run_schedule.draw(plan, system_of(plan), set(BACKENDS))
     return schedule
 
 
@@ -441,7 +443,7 @@ class Phases:
         try:
             for release in releases.by_version.values():
                 self.deployment.stage(release)
-            self.start_servers(faults)
+            self.start_servers()
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
                 workload.await_clients()
@@ -544,11 +546,9 @@ class Phases:
             return contextlib.nullcontext()
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
-    def start_servers(self, faults: Schedule | LiveFaults) -> None:
+    def start_servers(self) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError."""
-        mapped = faults.needs(storm.DEVICE_MAPPER)
-        if mapped or faults.needs(storm.MOUNT):
-            self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
+        self.deployment.prepare_backends(self.plan.time.start_s)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)
         if not self.servers:
@@ -563,8 +563,7 @@ class Phases:
 
     def copy_data(self, faults: Schedule | LiveFaults) -> None:
         """Order the copies that `restore` needs, from every server that it may hit.  Raises HostError."""
-        if faults.needs(storm.DATA_COPY):
-            hosts = [name for name, own in self.cluster.capabilities.items() if not own[storm.DATA_COPY]]
+        if hosts := self.cluster.hosts_with(DATA_COPY):
             times_s = copy_times(faults.faults) if isinstance(faults, Schedule) else [0.0]
             self.deployment.copy_data(set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s)
 
@@ -761,12 +760,12 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
 
 def _needed_capabilities(capabilities: run_schedule.Capabilities, schedule: Schedule) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
-    needed = {KINDS[fault.kind].needs for fault in schedule.faults}
-    unused = "no fault of this run needs it"
-    return {
-        host: {capability: reason or ("" if capability in needed else unused) for capability, reason in own.items()}
-        for host, own in capabilities.items()
-    }
+    kinds, needed = {KINDS[fault.kind] for fault in schedule.faults}, {}
+    for host, of_host in capabilities.items():
+        used = {backend.name for kind in kinds if (backend := kind.backend_on(of_host))}
+        unused = {name: reason or "no fault of this run needs it" for name, reason in of_host.items()}
+        needed[host] = unused | dict.fromkeys(used, "")
+    return needed
 
 
 def _first_line(error: str) -> str:

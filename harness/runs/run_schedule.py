@@ -26,8 +26,8 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, conflicts
+from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts
+from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -118,15 +118,17 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     for name, of_host in of_hosts.items():
         server = system.server(name)
         unsupported = server.unsupported_faults
-        needed = {kind.needs for kind_name, kind in KINDS.items() if kind_name not in unsupported}
-        reasons = {KINDS[kind].needs: why for kind, why in unsupported.items() if kind in KINDS}
-        refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
-        own = dict.fromkeys((storm.DATA_DIR, storm.DATA_COPY), "")
+        needed = {backend for kind in KINDS if kind not in unsupported for backend in KINDS[kind].backends}
+        reasons = {
+            backend: why for kind, why in unsupported.items() if kind in KINDS for backend in KINDS[kind].backends
+        }
+        refused = {backend.name: why for backend, why in reasons.items() if backend not in needed}
+        own = {DATA_DIR.name: "", DATA_COPY.name: ""}
         if not server.data_dir:
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
-            own = dict.fromkeys((*own, storm.MOUNT, storm.DEVICE_MAPPER), why)
-        own[storm.STEP_DOWN] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
-        own[storm.RELEASES] = mixed.why_no_upgrade(system, name)
+            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
+        own[RELEASES.name] = mixed.why_no_upgrade(system, name)
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
 
@@ -183,16 +185,12 @@ def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates:
     roles = [
         {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
     ]
-    lacking = {
-        kind: KINDS[kind].needs
-        for kind in plan.nemesis.kinds
-        if KINDS[kind].needs and (KINDS[kind].shaped or not any(role and _possible(kind, role) for role in roles))
-    }
     why = [
-        f"{name} cannot do {kind}: {of_host.get(needs, f'nothing is known of {needs}')}"
-        for kind, needs in lacking.items()
+        f"{name} cannot do {kind}: {reason}"
+        for kind in dict.fromkeys(plan.nemesis.kinds)
+        if KINDS[kind].shaped or not any(role and _possible(kind, role) for role in roles)
         for name, of_host in capabilities.items()
-        if of_host.get(needs, "unknown")
+        if (reason := KINDS[kind].why_not(of_host))
     ]
     if why:
         raise UsageError("\n".join(why), remedy="Leave these kinds out of --kinds.")
@@ -230,7 +228,7 @@ def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
         params = dict(fault.params)
         if "port" in params:
             params["port"] = rng.choice(_peer_ports(system, fault.kind))
-        if KINDS[fault.kind].needs == storm.RELEASES:
+        if RELEASES in KINDS[fault.kind].backends:
             params["version"] = version = version or _next_release(system, host, fault.kind)
         faults.append(replace(fault, params=params))
     return replace(drawn, faults=tuple(faults))
@@ -294,5 +292,4 @@ def _kinds_of(schedule: Schedule) -> list[str]:
 
 
 def _possible(kind: str, capabilities: Capabilities) -> bool:
-    needs = KINDS[kind].needs
-    return not needs or not any(of_host.get(needs, "unknown") for of_host in capabilities.values())
+    return not any(map(KINDS[kind].why_not, capabilities.values()))

@@ -1,8 +1,8 @@
 """The effect of each kind of fault on the simulated world, and how it is undone.
 
 The model.  A `FaultModel` is to the simulator what an injector is to a host: it injects its kind of fault on one host,
-and calls `done` with the evidence once the fault is in effect.  A kind that is missing from `FAULT_MODELS` cannot be
-simulated.  The rules are the injector's:
+and calls `done` with the evidence once the fault is in effect.  A kind names its model's class as its `simulation`,
+and several kinds may share one.  The rules are the injector's:
 
 1.  Where two faults overlap, their common effect is undone when the last of them ends.
 2.  A host that dies (`HostKill`) is cut off before its server exits, so no peer gets a reset.
@@ -25,7 +25,7 @@ from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault
+from onethrone.nemesis.faults import ResolvedFault
 from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.interface import Params
@@ -61,7 +61,7 @@ class FaultContext:
 
 
 class FaultModel:
-    """Simulates one kind of fault. Each run creates its own instance."""
+    """Simulates faults of one or several kinds. Each run creates its own instance."""
 
     def __init__(self, context: FaultContext) -> None:
         self.context = context
@@ -74,6 +74,15 @@ class FaultModel:
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         """End the fault on the host, and call `done` with the evidence once it is undone."""
         raise NotImplementedError
+
+
+def fault_models(base: type[FaultModel] = FaultModel) -> dict[str, type[FaultModel]]:
+    """All fault models, by the names of their classes."""
+    models = {}
+    for model in base.__subclasses__():
+        models[model.__name__] = model
+        models.update(fault_models(model))
+    return models
 
 
 # ---- servers down --------------------------------------------------------------------------------------------------
@@ -565,47 +574,3 @@ class HostClockFault(FaultModel):
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})
-
-
-FAULT_MODELS: dict[str, type[FaultModel]] = {
-    "partition": Partition,
-    "flap": FlappingLinks,
-    "loss": PacketLoss,
-    "rate": RateLimit,
-    "slow": SlowLinks,
-    "delay": PacketDelay,
-    "reorder": PacketReordering,
-    "duplicate": PacketDuplication,
-    "corrupt": PacketLoss,
-    "kill": Kill,
-    "stop": GracefulStop,
-    "host-kill": HostKill,
-    "pause": Pause,
-    "clock": ClockFault,
-    "cold-start": ColdStart,
-    "rolling-restart": GracefulStop,
-    "hold": HeldLinks,
-    "disk-full": FullDisk,
-    "step-down": StepDownRequest,
-    "freeze": Pause,
-    "power-cut": HostKill,
-    "host-clock": HostClockFault,
-    "disk-slow": SlowDisk,
-    "disk-failing": FailingDisk,
-    "disk-lying": LyingDisk,
-    "refuse": RefusingLinks,
-    "wipe": Wipe,
-    "restore": Restore,
-    "truncate": Truncate,
-    "bitflip": BitFlip,
-    "cut-port": CutPort,
-    "cut-clients": CutClients,
-}
-"""By kind of fault."""
-
-
-def model_name(fault: Fault) -> str:
-    """The key of the fault's model in `FAULT_MODELS`, if it has one.  Only a partition can hit a single port."""
-    if "port" not in fault.params or not KINDS[fault.kind].shaped:
-        return fault.kind
-    return "cut-port" if fault.kind in ("partition", "cut-port") else f"{fault.kind} on a single port"

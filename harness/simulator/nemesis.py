@@ -25,13 +25,13 @@ from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.event_queue import Call
-from onethrone.harness.simulator.fault_models import FAULT_MODELS, Evidence, FaultContext, model_name
+from onethrone.harness.simulator.fault_models import Evidence, FaultContext, FaultModel, fault_models
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.interface import EventLines
-from onethrone.nemesis.faults import ResolvedFault, When
+from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, ResolvedFault, When
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
@@ -102,19 +102,14 @@ class SimulatedNemesis:
         self._on_phase = phase
         self._random = random.Random(f"nemesis {schedule.seed}")
         self._scheduler = NemesisScheduler(schedule)
-        for fault in schedule.faults:
-            if model_name(fault) not in FAULT_MODELS:
-                raise UsageError(
-                    f"{fault.id}: {model_name(fault)} cannot be simulated",
-                    remedy="Remove it from the schedule, or run on hosts.",
-                )
+        models = _models_of(schedule)
         if problems := [f"{wrong.fault}: {wrong.message}" for wrong in schedule.unknown_hosts(world.hosts)]:
             raise UsageError("\n".join(problems), remedy="Name one of these hosts, or a target such as leader.")
         self._events = events
         self._armed: dict[str, _ArmedFault] = {}
         check_events(schedule, events, "schedule")
         context = self._context = FaultContext(world, parameters, self._random)
-        self._models = {kind: model(context) for kind, model in FAULT_MODELS.items()}
+        self._models = {name: model(context) for name, model in models.items()}
 
     def reseed(self, seed: int) -> None:
         self._random.seed(f"nemesis {seed}")
@@ -202,7 +197,7 @@ class SimulatedNemesis:
         if resolved is None or name not in resolved.hosts:
             done({})
         else:
-            self._models[model_name(resolved.fault)].inject(resolved, world.hosts[name], done)
+            self._models[_model_name(resolved.fault)].inject(resolved, world.hosts[name], done)
 
     def _expire(self, armed: _ArmedFault) -> None:
         if self._armed.get(armed.arm.fault.id) is armed:
@@ -228,7 +223,7 @@ class SimulatedNemesis:
             world.at(world.now + latency, self._arrive, pending, world.hosts[name])
 
     def _arrive(self, pending: _PendingDispatch, host: SimulatedHost) -> None:
-        model = self._models[model_name(pending.send.resolved.fault)]
+        model = self._models[_model_name(pending.send.resolved.fault)]
         done = partial(self._done, pending, host.name, self._world.now)
         if pending.send.step == START:
             model.inject(pending.send.resolved, host, done)
@@ -244,3 +239,23 @@ class SimulatedNemesis:
         in_order = {host: pending.answers[host] for host in pending.hosts}
         took_ms = (self._world.now - pending.at) / 1e6
         self._apply(self._scheduler.on_answers(pending.send.resolved.fault.id, in_order, took_ms))
+
+
+def _model_name(fault: Fault) -> str:
+    return KINDS[fault.kind].simulation_of(fault.params)
+
+
+def _models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
+    """The fault models that the schedule needs, by their names.  Raises UsageError if a fault has none."""
+    known, needed = fault_models(), {}
+    for fault in schedule.faults:
+        name = _model_name(fault)
+        if not name:
+            raise UsageError(
+                f"{fault.id}: {fault.kind}{' on a single port' if 'port' in fault.params else ''} cannot be simulated",
+                remedy="Remove it from the schedule, or run on hosts.",
+            )
+        if name not in known:
+            raise DeclarationError(f"{fault.kind}: there is no fault model {name!r}; there are: {', '.join(known)}")
+        needed[name] = known[name]
+    return needed

@@ -22,7 +22,7 @@ import msgspec
 
 from onethrone.harness.simulator.clock import MS, US
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 
 REFERENCE_TICK_MS = 500
 """The tick for which the delays below are calibrated."""
@@ -132,6 +132,11 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
     )
 
 
+def simulated_kinds(where: Draw = Draw.SERVERS) -> list[str]:
+    """Those of the `default_kinds` that can be simulated."""
+    return [name for name in default_kinds(where) if KINDS[name].simulation]
+
+
 def _swarm(rng: random.Random) -> tuple[str, ...]:
     """Choose all kinds for a third of the seeds, otherwise a random subset.
 
@@ -140,9 +145,9 @@ def _swarm(rng: random.Random) -> tuple[str, ...]:
     if rng.random() < 1 / 3:
         return ()
     probability = rng.choice((0.3, 0.5, 0.7))
-    eligible = [name for name, kind in KINDS.items() if not kind.whole_host and not kind.on_request]
-    chosen = {kind for kind in eligible if rng.random() < probability}
-    deposing = list(dict.fromkeys(template.kind for template in storm.deposing()))
+    chosen = {kind for kind in simulated_kinds(Draw.SWARM) if rng.random() < probability}
+    eligible = simulated_kinds(Draw.SWARM_DEPOSING)
+    deposing = list(dict.fromkeys(template.kind for template in storm.deposing() if template.kind in eligible))
     if not chosen.intersection(deposing):
         chosen.add(rng.choice(deposing))
     return tuple(kind for kind in KINDS if kind in chosen)

@@ -25,14 +25,15 @@ from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
-from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters, paced
+from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters, paced, simulated_kinds
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import TooManySteps, World
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone import EVENT_LINES, Onethrone
 from onethrone.nemesis import storm
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.node import bugs
 from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Member
 from onethrone.node.protocol.server import Server
@@ -40,10 +41,6 @@ from onethrone.node.protocol.server import Server
 START_S, READ_S = 30.0, 30.0
 """Maximum simulated seconds for the first election, and for the final reads."""
 
-CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.STEP_DOWN,
-             storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP, storm.DATA_DIR,
-             storm.DATA_COPY)  # fmt: skip
-"""A simulated host can do everything."""
 
 Watch = Callable[[World, str, str, Any], None]
 """Is called with the world, the host, `f` and the value of each report.  It must change nothing."""
@@ -158,16 +155,17 @@ def draw_schedule(
     seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters, value: dict[str, Any]
 ) -> Schedule:
     """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
+    for kind in parameters.kinds:
+        if kind in KINDS and not KINDS[kind].simulation:
+            raise ScheduleError(f"{kind} cannot be simulated; run it on hosts")
     system, _ = _system(servers, "", settings)
     return generator.draw(
         value,
         settings.duration_s,
         system.profile().timing.detect_s,
-        capabilities=CAPABILITIES,
-        kinds=parameters.kinds,
-        lasting=parameters.lasting,
-        triggers=parameters.triggers,
-        events=EVENT_LINES,
+        capabilities=BACKENDS,
+        kinds=parameters.kinds or simulated_kinds(),
+        variety=storm.Variety(parameters.lasting, parameters.triggers, tuple(EVENT_LINES)),
         # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
         isolate_leader=True if parameters.kinds == draw_parameters(seed).kinds else None,
     )

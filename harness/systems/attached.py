@@ -46,17 +46,6 @@ NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "internals", "clients"})
 PORTS_MAX = 16
 """Maximum number of a server's ports that are tried."""
 
-_NETWORK_CAPABILITIES = ("nft", "dup", "tbf", "netem", "frames")
-_UNSUPPORTED = {
-    "clock": "the server was not started with a clock that can be skewed",
-    "power-cut": "nobody knows how its host starts the server when it boots",
-    "disk-full": "the server's data is on its host's own disk, which is never filled",
-    "disk-slow": "the server's data is on its host's own disk, which is never made slow",
-    "disk-failing": "the server's data is on its host's own disk, which never has to fail",
-    "disk-lying": "the server's data is on its host's own disk, which is never made to lie",
-    **dict.fromkeys(("wipe", "restore", "truncate", "bitflip"), "the data of an attached server is never changed"),
-    **dict.fromkeys(("upgrade", "rolling-upgrade"), "the server is somebody else's, so its release is never changed"),
-}
 
 Response = TypeVar("Response")
 
@@ -228,12 +217,12 @@ class AttachedSystem:
         return self._running[host].backlog()
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
-        reasons = dict(_UNSUPPORTED)
+        reasons = {name: kind.not_attached for name, kind in KINDS.items() if kind.not_attached}
         irreversible = self._running[host].irreversible
         for name, kind in KINDS.items():
             if kind.effect == "down" and "start" in irreversible:
                 reasons[name] = irreversible["start"]
-            elif kind.needs in _NETWORK_CAPABILITIES and "network" in irreversible:
+            elif any(backend.network for backend in kind.backends) and "network" in irreversible:
                 reasons[name] = irreversible["network"]
         return reasons
 

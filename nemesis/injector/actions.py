@@ -1,37 +1,40 @@
 """Actions: what faults do to this host.  There is one class for each request (`do`) that starts a fault.
 
 The model.  A kind of fault builds requests (`Kind.requests`), and an action applies them.  For each fault an action
-holds something here: firewall rules, servers that are down or paused, a skewed clock.  `ACTIONS` maps the names of
-requests to actions; several kinds may share one.  The rules:
+holds something here: firewall rules, servers that are down or paused, a skewed clock.  An action registers itself
+under its `do`, and several kinds may share one.  Every request has `do` and `fault`; the docstring of each action
+lists the other fields.  The rules:
 
 1.  `apply` returns the evidence once it has read back that the fault is in effect.  Before it changes anything, it
     sends the watchdog what would have to be undone.
 2.  If `apply` raises Refused, the caller undoes the fault.
-3.  `undo` returns what it verified, or nothing if the fault held nothing.
+3.  Every action's `undo` is called for every fault.  It returns what it verified, or nothing if the fault held nothing.
 4.  Whatever a second fault holds too stays held.
 5.  Every wait is a `yield` of seconds, so the daemon can serve other requests meanwhile.
 6.  A server may exit because it cannot write.  It is restarted when the last fault of its disk is over.
 
-Example: `PauseAction`, registered as "pause", stops the server in `apply` and resumes it in `undo`.
+Example: `PauseAction` stops the server in `apply` and resumes it in `undo`.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Generator
-from typing import Any
+from typing import Any, Callable, ClassVar
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped_disk import TICK_MS
+from onethrone.nemesis.injector.mapped_disk import MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.volume import Volume
 
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
@@ -52,12 +55,32 @@ IMPORTS_S = 1.0
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 
+Handler = Callable[[dict[str, Any]], Operation]
+
+ACTIONS: dict[str, type[Action]] = {}
+"""By the request's `do`, in the order of their definitions."""
+
 
 class Action:
-    """One way to inject a fault on this host, and to undo it."""
+    """One way to inject a fault on this host, and to undo it.  Subclasses set `do`, and define `apply` and `undo`."""
+
+    do: ClassVar[str]
+    """The request that it applies."""
+    undo_stage: ClassVar[int] = 0
+    """Actions are undone by stage, and within a stage in the order of their definitions: the network comes first."""
+
+    def __init_subclass__(cls) -> None:
+        missing = [] if "do" in vars(cls) else ["do"]
+        missing += [name for name in ("apply", "undo") if getattr(cls, name) is getattr(Action, name)]
+        if missing:
+            raise TypeError("the action %s lacks %s" % (cls.__name__, ", ".join(missing)))
+        if ACTIONS.setdefault(cls.do, cls) is not cls:
+            raise TypeError("%s and %s both do %r" % (ACTIONS[cls.do].__name__, cls.__name__, cls.do))
 
     def __init__(self, host: Host) -> None:
         self.host = host
+        self.held: dict[str, Any] = {}
+        """What each fault holds, by its id.  An action that keeps this elsewhere overrides `faults`."""
 
     def apply(self, request: dict[str, Any]) -> Operation:
         """Inject the fault, verify it, and return the evidence.  Raises Refused."""
@@ -72,15 +95,33 @@ class Action:
 
     def faults(self) -> set[str]:
         """The ids of the faults that hold something."""
-        raise NotImplementedError
+        return set(self.held)
 
     def heal(self) -> Operation:
-        """Undo all faults, but start no server.  Raises Refused."""
-        raise NotImplementedError
+        """Undo all faults, but start no server: an action whose `undo` starts one overrides this.  Raises Refused."""
+        for fault_id in self.faults():
+            yield from self.undo(fault_id, False)
+        return {}
+
+    def other_requests(self) -> dict[str, Handler]:
+        """Its requests that start no fault, such as its preparation (`Backend.prepare`), by their `do`."""
+        return {}
 
 
 class NetAction(Action):
-    """`net`: packets to or from some addresses are dropped, lost or delayed; with `flap`, intermittently."""
+    """Packets to or from some addresses are dropped, lost or delayed.
+
+    links     {address: what}
+              what comes from there:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
+              what goes there:        {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
+                                      {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}}
+    flap      {"cut_ms", "whole_ms"}: the fault comes and goes
+    routed    [address]: it is refused if there is no route to one of them
+    port      only what goes to or comes from that port
+    clients   {"ports", "spared": [address], "user"}: nobody else reaches these ports
+    """
+
+    do = "net"
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
@@ -167,7 +208,9 @@ class NetAction(Action):
 
 
 class ClockAction(Action):
-    """`clock`: the server's clock jumps, runs at another rate, strobes or freezes."""
+    """The server's clock jumps, drifts, strobes or freezes: `change`, and `offset_ms`, `rate` or `period_ms`."""
+
+    do = "clock"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
@@ -243,7 +286,9 @@ class ClockAction(Action):
 
 
 class HostClockAction(Action):
-    """`host-clock`: the host's own wall clock jumps or drifts."""
+    """The host's own wall clock jumps or drifts: `change`, and `offset_ms` or `rate`."""
+
+    do = "host-clock"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, clock, shift = request["fault"], self.host.clock, wall_clock.shift_of(request)
@@ -287,7 +332,9 @@ class HostClockAction(Action):
 
 
 class PauseAction(Action):
-    """`pause`: the server is stopped with SIGSTOP."""
+    """The server is stopped with SIGSTOP."""
+
+    do = "pause"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
@@ -318,7 +365,10 @@ class PauseAction(Action):
 
 
 class KillAction(Action):
-    """`kill`: the server is killed, or stopped gracefully; with `isolate`, the host is cut off first."""
+    """The server is killed, or with `how` "stop" stopped gracefully.  With `isolate`, the host is cut off first."""
+
+    do = "kill"
+    undo_stage = 1  # servers start when all else is undone
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, how = request["fault"], request.get("how", "kill")
@@ -371,14 +421,17 @@ class KillAction(Action):
 
 
 class UpgradeAction(Action):
-    """`upgrade`: the server is stopped, and another release takes its place (`nemesis.injector.releases`).
+    """The server is stopped, and another release takes its place (`nemesis.injector.releases`).
 
+    The request has `version`, `server`, `files` ({path: source}), `symlinks` ({path: target}) and `marks` ([path]).
     The fault holds the server down, so `KillAction` starts it.  The release stays: its data may not suit the old one.
     """
 
+    do = "upgrade"
+    undo_stage = 2
+
     def __init__(self, host: Host) -> None:
         super().__init__(host)
-        self._faults: dict[str, ServerProcess] = {}
         self._latest: dict[str, Any] = {}
         """The request whose release is in place."""
 
@@ -395,13 +448,13 @@ class UpgradeAction(Action):
         except OSError as error:
             raise Indeterminate("release %s is only partly in place: %s" % (request["version"], error)) from None
         server.definition, self._latest = definition, request
-        self._faults[request["fault"]] = server
+        self.held[request["fault"]] = server
         self.host.notify("upgraded", version=request["version"])
         return {**verified, "version": request["version"], "replaced": replaced}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         """Verifies which release runs, unless another fault keeps the server from running."""
-        server, until = self._faults.get(fault_id), time.monotonic() + DEADLINES.scaled(RELEASE_S)
+        server, until = self.held.get(fault_id), time.monotonic() + DEADLINES.scaled(RELEASE_S)
         if server is None:
             return {}
         if retry:
@@ -414,20 +467,19 @@ class UpgradeAction(Action):
                 raise Refused("no process of the server runs release %s" % self._latest["version"])
             mark = releases.mark_in_use(server.proc.pid, self._latest["marks"], time.monotonic() > imports_from)
             yield 0.0 if mark else 0.02
-        self._faults.pop(fault_id, None)
+        self.held.pop(fault_id, None)
         return {"version": self._latest["version"], "runs": mark}
-
-    def faults(self) -> set[str]:
-        return set(self._faults)
 
     def heal(self) -> Operation:
         yield from ()
-        self._faults.clear()
+        self.held.clear()
         return {}
 
 
 class StepDownAction(Action):
-    """`step-down`: the server is asked to give up its leadership.  This holds nothing."""
+    """The server is asked to give up its leadership, by its definition's `step_down`.  This holds nothing."""
+
+    do = "step-down"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         server = self.host.server(request)
@@ -458,26 +510,28 @@ class StepDownAction(Action):
         yield from ()
         return {}
 
-    def faults(self) -> set[str]:
-        return set()
-
-    def heal(self) -> Operation:
-        yield from ()
-        return {}
-
 
 class DiskFullAction(Action):
-    """`fill`: the file system of the server's data is full."""
+    """The file system of the server's data is full."""
 
-    def __init__(self, host: Host) -> None:
-        super().__init__(host)
-        self._faults: set[str] = set()
+    do = "fill"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"mount": self._mount}
+
+    def _mount(self, request: dict[str, Any]) -> Operation:
+        """Mount a small file system in memory at `path`."""
+        yield from ()
+        self.host.volume = Volume(_absolute_path(request))
+        self.host.update_watchdog()
+        self.host.volume.mount()
+        return {"free_bytes": self.host.volume.free_bytes()}
 
     def apply(self, request: dict[str, Any]) -> Operation:
         volume, until = self.host.volume, time.monotonic() + DEADLINES.scaled(FILL_S)
         if volume is None:
             raise Refused("the server's data is on the host's own disk, which is never filled")
-        self._faults.add(request["fault"])
+        self.held[request["fault"]] = volume
         while True:
             try:
                 return {"free_bytes": volume.fill()}
@@ -489,26 +543,35 @@ class DiskFullAction(Action):
     def undo(self, fault_id: str, retry: bool) -> Operation:
         """A server that exited meanwhile is restarted, unless another fault holds it down."""
         volume = self.host.volume
-        if volume is None or not (retry or fault_id in self._faults):
+        if volume is None or not (retry or fault_id in self.held):
             return {}
-        self._faults.discard(fault_id)
-        if self._faults:
-            return {"held_full_by": sorted(self._faults)}
+        self.held.pop(fault_id, None)
+        if self.held:
+            return {"held_full_by": sorted(self.held)}
         return {"free_bytes": volume.empty(), **(yield from restart_exited(self.host))}
-
-    def faults(self) -> set[str]:
-        return set(self._faults)
 
     def heal(self) -> Operation:
         yield from ()
-        if self._faults and self.host.volume is not None:
+        if self.held and self.host.volume is not None:
             self.host.volume.empty()
-        self._faults.clear()
+        self.held.clear()
         return {}
 
 
 class DiskFaultAction(Action):
-    """`disk`: each read and write of the server's disk takes longer (`delay_ms`), or no write succeeds (`fails`)."""
+    """Each read and write of the server's disk takes longer (`delay_ms`), or no write succeeds (`fails`)."""
+
+    do = "disk"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"map-disk": self._map_disk}
+
+    def _map_disk(self, request: dict[str, Any]) -> Operation:
+        """Mount a small disk of device-mapper at `path`.  `LyingDiskAction` needs it too."""
+        self.host.disk = MappedDisk(_absolute_path(request))
+        self.host.update_watchdog()
+        yield from self.host.disk.change(self.host.disk.mount, MOUNT_S)
+        return {"disk": self.host.disk.location.name}
 
     def apply(self, request: dict[str, Any]) -> Operation:
         disk, delay_ms = self.host.disk, request.get("delay_ms")
@@ -558,10 +621,12 @@ class DiskFaultAction(Action):
 
 
 class LyingDiskAction(Action):
-    """`lie`: the server's disk acknowledges writes and drops them.
+    """The server's disk acknowledges writes and drops them.
 
     The kernel's cache hides that.  So the fault ends as a crash would: the server is killed, and the cache is dropped.
     """
+
+    do = "lie"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         disk = self.host.disk
@@ -589,30 +654,17 @@ class LyingDiskAction(Action):
         disk = self.host.disk
         return {disk.lying} if disk is not None and disk.lying else set()
 
-    def heal(self) -> Operation:
-        for fault_id in self.faults():
-            yield from self.undo(fault_id, False)
-        return {}
-
 
 class DataAction(DataFaults, Action):
-    """`data`: the server is killed, and its data is changed.  `nemesis.injector.data_faults` does all of that."""
+    """The server is killed, and its data is changed.  `nemesis.injector.data_faults` does all of that.
 
+    The request has `change` ("wipe", "restore", "truncate" or "bitflip"), the parameters of that kind, and `serves`.
+    """
 
-ACTIONS: dict[str, type[Action]] = {
-    "net": NetAction,
-    "clock": ClockAction,
-    "host-clock": HostClockAction,
-    "pause": PauseAction,
-    "fill": DiskFullAction,
-    "disk": DiskFaultAction,
-    "lie": LyingDiskAction,
-    "data": DataAction,
-    "kill": KillAction,
-    "upgrade": UpgradeAction,
-    "step-down": StepDownAction,
-}
-"""By the request's `do`.  A fault is undone in this order: the network first, servers that were down last."""
+    do = "data"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"copy-data": self.plan_copies, "keep-data": self.end_probation, "repair": self.end_probation}
 
 
 def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
@@ -623,6 +675,13 @@ def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
     except Refused:
         host.queues.remove(fault_id)
         raise
+
+
+def _absolute_path(request: dict[str, Any]) -> str:
+    path = request.get("path")
+    if not isinstance(path, str) or not os.path.isabs(path):
+        raise Refused("path: %r is not an absolute path" % (path,))
+    return path
 
 
 def _raise_problems(problems: list[str]) -> dict[str, Any]:

@@ -7,6 +7,8 @@ The module uses the standard library alone, and nothing of the injector.  So the
 hosts check` sends its source to a host that has no injector yet, where it runs as a program and prints `facts` as JSON:
 
     ssh n1 sudo python3 - /var/lib/onethrone < capabilities.py
+
+Each further argument, NAME=SCRIPT, is one more capability, which the host has if that shell script succeeds.
 """
 
 from __future__ import annotations
@@ -80,7 +82,6 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
-        ("mount", mount),
         ("device-mapper", device_mapper),
     ):
         results[capability] = test()
@@ -143,10 +144,9 @@ def frames() -> str:
     return ""
 
 
-def mount() -> str:
-    """Whether a file system in memory can be mounted and resized, in a mount namespace that ends with the test."""
-    script = "mount -t tmpfs -o size=1m onethrone /tmp && mount -o remount,size=64k /tmp"
-    result = _run(["unshare", "--mount", "--", "sh", "-c", script])
+def shell(script: str) -> str:
+    """Whether a shell script succeeds."""
+    result = _run(["sh", "-c", script])
     return "" if result.returncode == 0 else _reason(result)
 
 
@@ -225,8 +225,11 @@ def boot_id() -> str:
         return file.read().strip()
 
 
-def facts(folder: str) -> dict[str, Any]:
-    """The capabilities, and what else a run wants to know of a host.  `folder` is the folder for its files."""
+def facts(folder: str, scripts: dict[str, str]) -> dict[str, Any]:
+    """The capabilities, and what else a run wants to know of a host.
+
+    `folder` is the folder for its files.  `scripts` test more capabilities, by their names.
+    """
     while not os.path.isdir(folder):
         folder = os.path.dirname(folder) or "/"
     disk = os.statvfs(folder)
@@ -240,7 +243,7 @@ def facts(folder: str) -> dict[str, Any]:
         "disk_writable": os.access(folder, os.W_OK),
         "boot_id": boot_id(),
         "own_clock": why_clock_is_shared(),
-        "capabilities": probe_all(),
+        "capabilities": {**probe_all(), **{name: shell(script) for name, script in scripts.items()}},
     }
 
 
@@ -276,4 +279,4 @@ def _reason(result: subprocess.CompletedProcess[str]) -> str:
 
 if __name__ == "__main__":
     DEADLINE_S *= float(os.environ.get("ONETHRONE_SLOWNESS", "1"))
-    print(json.dumps(facts(sys.argv[1])))
+    print(json.dumps(facts(sys.argv[1], dict(argument.split("=", 1) for argument in sys.argv[2:]))))

@@ -46,6 +46,8 @@ class Host:
         self.triggers = Triggers(later)
         self.state_files = StateFileWatcher()
         self.servers: dict[str, ServerProcess] = {}
+        self.undo_commands: dict[str, list[list[str]]] = {}
+        """By fault, the commands with which the watchdog undoes it.  Each must succeed if there is nothing to undo."""
 
     def server(self, request: dict[str, Any]) -> ServerProcess:
         """The server that a request is about.  Raises Refused."""
@@ -96,7 +98,7 @@ class Host:
         except Refused as error:
             print(error, file=sys.stderr, flush=True)
             return False
-        return all(undone)
+        return all(undone) and not self.undo_commands
 
     def reap(self) -> None:
         for server in self.servers.values():
@@ -117,6 +119,7 @@ class Host:
                 "host_clock": self.clock.watchdog_state(),
                 "mounts": [self.volume.path] if self.volume is not None else [],
                 "disk": self.disk.location if self.disk is not None else None,
+                "commands": [command for commands in self.undo_commands.values() for command in commands],
                 "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]
                 + [clock.path for clock in fake_clocks],

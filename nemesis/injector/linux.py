@@ -4,8 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
 import time
 from typing import NamedTuple
+
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Refused
+
+COMMAND_S = 10.0
+"""Maximum seconds that one command may take, while the injector answers nobody: far below `heal_after_s`."""
 
 
 class Identity(NamedTuple):
@@ -124,3 +131,23 @@ def kill(proc: Identity, deadline_s: float = 5.0) -> bool:
         time.sleep(0.002)
     remove_shared_memory(proc.pid)
     return not alive(proc)
+
+
+def run(*command: str, deadline_s: float | None = None) -> str:
+    """The output of a command.  Raises Refused with its output if it fails."""
+    environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
+    try:
+        result = subprocess.run(
+            command,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=deadline_s or DEADLINES.blocking(COMMAND_S),
+            check=False,
+            env=environment,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise Refused("%s cannot be run: %s" % (command[0], error)) from None
+    output = result.stdout.decode("utf-8", "replace").strip()
+    if result.returncode != 0:
+        raise Refused(output or "%s failed" % command[0])
+    return output

@@ -35,7 +35,8 @@ from typing import Any, Callable, NamedTuple, TypeVar
 from onethrone.nemesis.injector import device_mapper
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.volume import run, unmount
+from onethrone.nemesis.injector.linux import run
+from onethrone.nemesis.injector.volume import unmount
 
 SIZE_BYTES = 1 << 30
 """The size of the disk.  The host's own disk has only what is written."""

@@ -10,33 +10,10 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             one that somebody else runs (`nemesis.injector.attached`)
     stop        {"how": "stop" | "kill"}                    stop the server permanently; not a fault
-    net         {"fault", "links": {address: what}, "flap": {"cut_ms", "whole_ms"}, "routed": [address]}
-                it is refused if there is no route to an address in "routed"
-                with "port", only what goes to or comes from that port
-                with "clients": {"ports", "spared": [address], "user"}, nobody else reaches these ports
-                what comes from there:  {"drop": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
-                what goes there:        {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}},
-                                        {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},
-                                        {"hold": {}}
-    mount       {"path", "mapped": bool}                    a small file system of its own there, before any "fill", or,
-                                                            if it is `mapped`, before any "disk"
-    fill        {"fault"}
-    disk        {"fault", "delay_ms" | "fails": true}       the disk of that file system is slow, or no write succeeds
-    lie         {"fault"}                                   that disk drops writes; `undo` restarts the server
-    data        {"fault", "change": "wipe" | "restore" | "truncate" | "bitflip", "copy_at_s", "file", "bytes", "offset",
-                "bit", "serves"}                            the server is killed, and its data changed
-    copy-data   {"at_s": [seconds from now]}                copies for "restore"
-    keep-data, repair   {"fault"}                           end the probation that `undo` began (`injector.data_faults`)
-    step-down   {"fault"}                                   run what the server's definition has as "step_down"
-    kill        {"fault", "how": "kill" | "stop", "isolate": bool}
-    upgrade     {"fault", "version", "server", "files": {path: source}, "symlinks": {path: target}, "marks": [path]}
-    pause       {"fault"}
-    clock       {"fault", "change", "offset_ms" | "rate" | "period_ms"}
-    host-clock  {"fault", "change", "offset_ms" | "rate"}   the host's own wall clock (`nemesis.injector.wall_clock`)
     undo        {"fault"}
     disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
     undo-all, status, capabilities
-    (ping, hello, tail, drain, shutdown are the daemon's)
+    (each action documents its own requests; ping, hello, tail, drain, shutdown are the daemon's)
 
 The rules:
 
@@ -47,18 +24,15 @@ The rules:
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Generator
-from typing import Any, Callable
+from typing import Any
 
 from onethrone.nemesis.injector import capabilities, net
-from onethrone.nemesis.injector.actions import ACTIONS, Action, DataAction
+from onethrone.nemesis.injector.actions import ACTIONS, Handler
 from onethrone.nemesis.injector.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped_disk import MOUNT_S, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
-from onethrone.nemesis.injector.volume import Volume
 
 
 class Operations:
@@ -66,18 +40,17 @@ class Operations:
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        self._actions: dict[str, Action] = {do: action(host) for do, action in ACTIONS.items()}
+        in_order = sorted(ACTIONS.values(), key=lambda action: action.undo_stage)
+        self._actions = {action.do: action(host) for action in in_order}
         self._unverified: set[str] = set()
         """Faults whose undo could not be verified."""
 
     def operation(self, request: dict[str, Any]) -> Operation:
         """Raises Refused for a request that is not understood."""
-        data = self._actions["data"]
-        assert isinstance(data, DataAction)
-        handlers: dict[str, Callable[[dict[str, Any]], Operation]] = {
-            "start": self._start, "attach": self._attach, "stop": self._stop, "mount": self._mount,
+        handlers: dict[str, Handler] = {
+            "start": self._start, "attach": self._attach, "stop": self._stop,
             **dict.fromkeys(self._actions, self._apply),
-            "copy-data": data.plan_copies, "keep-data": data.end_probation, "repair": data.end_probation,
+            **{do: handler for action in self._actions.values() for do, handler in action.other_requests().items()},
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "status": self._status, "capabilities": lambda request: capabilities.probe(),
         }  # fmt: skip
@@ -124,21 +97,6 @@ class Operations:
             return (yield from self.host.server(request).end("kill" if request.get("how") == "kill" else "stop"))
         finally:
             self.host.update_watchdog()  # of a server that did not start again, too
-
-    def _mount(self, request: dict[str, Any]) -> Operation:
-        path = request.get("path")
-        if not isinstance(path, str) or not os.path.isabs(path):
-            raise Refused("path: %r is not an absolute path" % (path,))
-        yield from ()
-        if request.get("mapped"):
-            self.host.disk = MappedDisk(path)
-            self.host.update_watchdog()
-            yield from self.host.disk.change(self.host.disk.mount, MOUNT_S)
-            return {"disk": self.host.disk.location.name}
-        self.host.volume = Volume(path)
-        self.host.update_watchdog()
-        self.host.volume.mount()
-        return {"free_bytes": self.host.volume.free_bytes()}
 
     def restart(self, server: ServerProcess) -> Operation:
         """Start a server again that exited by itself.  If that fails, it is tried again later."""
@@ -205,6 +163,7 @@ class Operations:
         for action in self._actions.values():
             verified.update((yield from action.undo(fault_id, retry)))
         self._unverified.discard(fault_id)
+        self.host.undo_commands.pop(fault_id, None)
         return verified
 
     def _in_force(self) -> list[str]:
@@ -227,6 +186,8 @@ class Operations:
                 problems.append(str(error))
                 stuck.update(action_faults)
         self._unverified = stuck  # they are verified again when they are undone one by one
+        for fault_id in set(faults) - stuck:
+            self.host.undo_commands.pop(fault_id, None)
         if problems:
             raise Refused("; ".join(problems))
         self._update_watchdog_after_undo()

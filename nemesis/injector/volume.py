@@ -12,15 +12,12 @@ The rules:
 from __future__ import annotations
 
 import os
-import subprocess
 
-from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.linux import run
 
 SIZE_BYTES = 1 << 30
 """The size of one that is not full: only what is written takes memory."""
-DEADLINE_S = 10.0
-"""Maximum seconds that one command may take, while the injector answers nobody: far below `heal_after_s`."""
 
 
 class Volume:
@@ -70,23 +67,3 @@ def unmount(path: str) -> None:
             run("umount", "-l", path)
         except Refused:
             return
-
-
-def run(*command: str, deadline_s: float | None = None) -> str:
-    """The output of a command.  Raises Refused with its output if it fails."""
-    environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
-    try:
-        result = subprocess.run(
-            command,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            timeout=deadline_s or DEADLINES.blocking(DEADLINE_S),
-            check=False,
-            env=environment,
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-    output = result.stdout.decode("utf-8", "replace").strip()
-    if result.returncode != 0:
-        raise Refused(output or "%s failed" % command[0])
-    return output

@@ -9,7 +9,7 @@ One line is one whole state:
 
     {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "attached": [{"who", "start", "find", ...}],
      "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...], "disk": [path, name, file],
-     "files": [...]}
+     "commands": [["ip", "route", "flush", ...]], "files": [...]}
 
 The last state is in the folder, too, with the processes of the injector itself: when both were killed, the controller
 has `heal_folder` undo it by a command of its own.  A process is known by its number and the time of its start, so
@@ -156,6 +156,7 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         for device in state.get("queues", [])
         if not packet_queues.delete_root(device)
     ]
+    stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
     mapped_disk.repair(state.get("disk"))
     _heal_clocks(state.get("clocks", []))
     clock_error = wall_clock.heal(state.get("host_clock"))
@@ -179,6 +180,15 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck
+
+
+def _undo_by_command(command: list[str]) -> str:
+    """Why the command failed; empty if it succeeded."""
+    try:
+        linux.run(*command)
+    except Refused as error:
+        return "a fault is still in force (`%s`: %s)" % (" ".join(command), error)
+    return ""
 
 
 def _delete_files(state: dict[str, Any]) -> None:

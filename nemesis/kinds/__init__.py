@@ -1,1 +1,1 @@
-"""The kinds of fault, one file each.  `nemesis.faults` registers them; `docs/writing-a-fault.md` adds one."""
+"""The kinds of fault.  Every kind in a module of this package is registered (`nemesis.faults.KINDS`)."""

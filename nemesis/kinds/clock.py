@@ -7,7 +7,17 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params, log_uniform
+from onethrone.nemesis.kinds.backends import FAKETIME
+from onethrone.nemesis.kinds.interface import (
+    Draw,
+    Fault,
+    FaultError,
+    FaultTemplate,
+    OnServers,
+    Param,
+    Params,
+    log_uniform,
+)
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 
@@ -21,7 +31,7 @@ class ServerClockFault(OnServers):
         "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
         "host's clock is not touched."
     )
-    needs = "faketime"
+    backends = (FAKETIME,)
     params = {
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
@@ -39,8 +49,10 @@ class ServerClockFault(OnServers):
         FaultTemplate(name, "follower", variant=FREEZE),
     )
     simplicity = 5
-    style = "clock"
     request = {"do": "clock"}
+    drawn = Draw.ALWAYS & ~Draw.CANDIDATES  # whether it works on a candidate shows only once that runs
+    simulation = "ClockFault"
+    not_attached = "the server was not started with a clock that can be skewed"
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.kinds.interface import Draw, Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER = "together", "in-turn", "one-late", "stale-voter"
 
@@ -42,9 +42,10 @@ class ColdStart(OnServers):
         FaultTemplate(name, "all", low=0.8, variant=ONE_LATE, rank=9),
     )
     restarting = (FaultTemplate(name, "all", low=1, variant=STALE_VOTER),)
-    style = "down"
     request = {"do": "kill"}
     start_verbs = ("is killed", "are killed")
+    drawn = Draw.ALWAYS
+    simulation = "ColdStart"
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

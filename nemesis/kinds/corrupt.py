@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, Params
+from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.interface import PERCENT, AtSender, Draw, FaultTemplate, Params
 
 
 class Corrupt(AtSender):
@@ -12,9 +13,11 @@ class Corrupt(AtSender):
     noun = "packet corruption"
     link_state = "corrupting packets"
     doc = "A random fraction of the packets has a bit flipped."
-    needs = "netem"
+    backends = (NETEM,)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "random", "isolate"),)
+    drawn = Draw.ALWAYS
+    simulation = "PacketLoss"
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((1, 5, 20))}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from onethrone.nemesis.kinds.backends import NFT
 from onethrone.nemesis.kinds.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
 
 
@@ -16,16 +17,16 @@ class CutClients(OnServers):
         "Packets between the server and its clients are dropped, also on loopback. Its peers still reach it, so no "
         "promise about the election is suspended. The clients of a store are the candidates."
     )
-    needs = "nft"
+    backends = (NFT,)
     params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
     effect = "-"
     hides_server = True
     usual_targets = "leader"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
-    by_default = False
-    on_request = True
+    request = {"do": "net"}
     start_verbs = ("is cut off from its clients", "are cut off from their clients")
     stop_verbs = ("can be reached by clients again", "can be reached by clients again")
+    simulation = "CutClients"
 
     def grudge(self, hosts: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         return {host: list(candidates) for host in hosts if candidates}
@@ -42,7 +43,7 @@ class CutClients(OnServers):
     ) -> dict[str, Request]:
         return {
             host: {
-                "do": "net",
+                **self.request,
                 "fault": fault.id,
                 "links": {address: {"drop": True} for other in grudge.get(host, ()) for address in addresses[other]},
                 "clients": {"ports": [fault.params["port"]]} if "port" in fault.params else {},

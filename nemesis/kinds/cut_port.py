@@ -22,9 +22,8 @@ class CutPort(OnLinks):
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
     long = (FaultTemplate(name, "leader", "deaf"),)
-    by_default = False
-    on_request = True
     style = "cut"
+    simulation = "CutPort"
 
     def link(self, params: Params) -> Params:
         return {"drop": True}
@@ -32,3 +31,6 @@ class CutPort(OnLinks):
     def draw(self, rng: random.Random, variant: str) -> Params:
         """The ports of the simulated servers.  A run on hosts draws again, from those of its system."""
         return {"port": rng.choice((2888, 3888))}
+
+    def simulation_of(self, params: Params) -> str:
+        return self.simulation

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR
 from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 FILE = Param(
@@ -30,17 +31,15 @@ def _templates(name: str) -> tuple[FaultTemplate, ...]:
 class DataFault(OnServers):
     """What the four kinds share."""
 
-    needs = "data-dir"
+    backends = (DATA_DIR,)
     effect = "down"
-    by_default = False
-    on_request = True
     conflicts = {
         "power-cut": "a host that loses its power also loses the copy of its server's good data",
         **dict.fromkeys(
             ("disk-full", "disk-slow", "disk-failing", "disk-lying"), "data can be changed only on a disk that works"
         ),
     }
-    style = "down"
+    not_attached = "the data of an attached server is never changed"
     stop_verbs = ("is started again on that data", "are started again on that data")
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
@@ -62,6 +61,7 @@ class Wipe(DataFault):
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
     stop_verbs = ("is started again without data", "are started again without data")
+    simulation = "Wipe"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return f"{_count(evidence['deleted_files'], 'file')} deleted"
@@ -70,7 +70,7 @@ class Wipe(DataFault):
 class Restore(DataFault):
     name = "restore"
     doc = "The server is killed and its data is replaced with an earlier copy. At the end it starts on that."
-    needs = "data-copy"
+    backends = (DATA_COPY,)
     params = {
         COPY_AT: Param(
             "when the copy is made, in seconds since the schedule began; by default at once", 0, 1e7, optional=True
@@ -79,6 +79,7 @@ class Restore(DataFault):
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and gets an earlier copy of its data", "are killed and get earlier copies of their data")
+    simulation = "Restore"
 
     def check_params(self, fault: Fault) -> None:
         copy_at_s = fault.params.get(COPY_AT, 0)
@@ -100,6 +101,7 @@ class Truncate(DataFault):
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and has a file truncated", "are killed and have files truncated")
+    simulation = "Truncate"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return f"{evidence['file']} lost its last {_count(evidence['cut_bytes'], 'byte')}"
@@ -117,6 +119,7 @@ class BitFlip(DataFault):
     alone = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and has a bit flipped in a file", "are killed and have bits flipped in files")
+    simulation = "BitFlip"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return f"bit {evidence['bit']} of byte {evidence['offset']} in {evidence['file']} flipped"

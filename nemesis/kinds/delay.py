@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, FaultTemplate, Param, Params, log_uniform
+from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, Draw, FaultTemplate, Param, Params, log_uniform
 
 
 class Delay(AtSender):
@@ -12,10 +13,13 @@ class Delay(AtSender):
     noun = "packet delay"
     link_state = "delaying packets"
     doc = "Packets on the links arrive late, by the delay plus or minus the jitter."
-    needs = "netem"
+    backends = (NETEM,)
     params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 10
+    drawn = Draw.ALWAYS
+    simulation = "PacketDelay"
+    synonyms = ("latency",)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"delay_ms": log_uniform(rng, 5, 500), "jitter_ms": log_uniform(rng, 1, 100)}

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.backends import MOUNT
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class DiskFull(OnServers):
@@ -12,12 +13,14 @@ class DiskFull(OnServers):
         "The disk of the server's data is full: a small mount of its own, never the host's disk. A server that ends "
         "because it cannot write is started again when there is space."
     )
-    needs = "mount"
+    backends = (MOUNT,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
-    by_default = False  # a run with it keeps all data in memory, and a run without has the disk that users have
     outlasts = True
     style = "down"
     request = {"do": "fill"}
     start_verbs = ("has no space on its disk", "have no space on their disks")
     stop_verbs = ("has space again", "have space again")
+    drawn = Draw.SWARM  # a run on hosts with it keeps all data in memory, not on the disk that users have
+    simulation = "FullDisk"
+    not_attached = "the server's data is on its host's own disk, which is never filled"

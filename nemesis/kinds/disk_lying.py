@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import DEVICE_MAPPER
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Params
 
 
@@ -14,11 +15,9 @@ class DiskLying(OnServers):
         "The disk of the server's data acknowledges each write and sync, and drops it. At the end the server is "
         "killed, and started again with the data that it had before. No later violation is held against any server."
     )
-    needs = "device-mapper"
+    backends = (DEVICE_MAPPER,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"))
-    by_default = False
-    on_request = True
     conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can lie",
         "disk-slow": "a disk is synced before it lies, which takes a slow one too long",
@@ -29,6 +28,8 @@ class DiskLying(OnServers):
     request = {"do": "lie"}
     start_verbs = ("has a disk that drops its writes", "have disks that drop their writes")
     stop_verbs = ("is restarted without the dropped writes", "are restarted without the dropped writes")
+    simulation = "LyingDisk"
+    not_attached = "the server's data is on its host's own disk, which is never made to lie"
 
     def history_fields(self, params: Params) -> dict[str, Any]:
         return {"forgets": True}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+from onethrone.nemesis.kinds.backends import DEVICE_MAPPER
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params
 
 _DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms": 500}}
@@ -16,7 +17,7 @@ class DiskSlow(OnServers):
         "The disk of the server's data is slow: each read and write takes longer. It is a small disk of its own, never "
         "the host's."
     )
-    needs = "device-mapper"
+    backends = (DEVICE_MAPPER,)
     params = {"delay_ms": Param("how much longer", 10, 10_000)}
     effect = "disk"
     others = (
@@ -25,8 +26,6 @@ class DiskSlow(OnServers):
         FaultTemplate(name, "follower", variant="very slow"),
         FaultTemplate(name, "followers", variant="slow"),
     )
-    by_default = False
-    on_request = True
     outlasts = True
     conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can be slow",
@@ -36,6 +35,8 @@ class DiskSlow(OnServers):
     request = {"do": "disk"}
     start_verbs = ("has a slow disk", "have slow disks")
     stop_verbs = ("has a fast disk again", "have fast disks again")
+    simulation = "SlowDisk"
+    not_attached = "the server's data is on its host's own disk, which is never made slow"
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""

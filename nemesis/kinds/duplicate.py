@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.interface import PERCENT, AtSender, FaultTemplate, Params
+from onethrone.nemesis.kinds.backends import DUP
+from onethrone.nemesis.kinds.interface import PERCENT, AtSender, Draw, FaultTemplate, Params
 
 
 class Duplicate(AtSender):
@@ -12,9 +13,11 @@ class Duplicate(AtSender):
     noun = "packet duplication"
     link_state = "duplicating packets"
     doc = "A random fraction of the packets is delivered twice."
-    needs = "dup"
+    backends = (DUP,)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"),)
+    drawn = Draw.ALWAYS
+    simulation = "PacketDuplication"
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50))}

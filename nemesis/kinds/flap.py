@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Param, Params, Request, log_uniform
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Param, Params, Request, log_uniform
 
 
 class Flap(OnLinks):
@@ -27,6 +27,8 @@ class Flap(OnLinks):
     )
     simplicity = 6
     style = "cut"
+    drawn = Draw.ALWAYS
+    simulation = "FlappingLinks"
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}

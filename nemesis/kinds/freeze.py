@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import POWER_COMMAND, FaultTemplate, OnServers
+from onethrone.nemesis.kinds.backends import FREEZE
+from onethrone.nemesis.kinds.interface import POWER_COMMAND, Draw, FaultTemplate, OnServers
 
 
 class Freeze(OnServers):
     name = "freeze"
     noun = "host freeze"
     doc = "The whole host is suspended, like a migrating virtual machine. It resumes at the end, having lost time."
-    needs = "freeze"
+    backends = (FREEZE,)
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "minority"))
     permanent = (FaultTemplate(name, ""),)
-    by_default = False
-    whole_host = True
-    style = "paused"
     request = {"do": "freeze", "by": POWER_COMMAND}
     start_verbs = ("is frozen with its host", "are frozen with their hosts")
     stop_verbs = ("resumes", "resume")
+    drawn = Draw.SWARM_DEPOSING
+    simulation = "Pause"

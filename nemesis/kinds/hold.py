@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import AtSender, FaultTemplate
+from onethrone.nemesis.kinds.backends import FRAMES
+from onethrone.nemesis.kinds.interface import AtSender, Draw, FaultTemplate
 
 
 class Hold(AtSender):
     name = "hold"
     noun = "network stall"
     doc = "Packets wait at their sender, and all arrive at once when the fault ends, as if a switch had stalled."
-    needs = "frames"
+    backends = (FRAMES,)
     others = (
         FaultTemplate(name, "", "shatter"),
         FaultTemplate(name, "leader", "isolate"),
@@ -18,3 +19,5 @@ class Hold(AtSender):
     outlasts = True
     link_state = "held up"
     healed_state = "flowing again"
+    drawn = Draw.ALWAYS
+    simulation = "HeldLinks"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from onethrone.nemesis.kinds.backends import HOST_CLOCK
 from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 JUMP, DRIFT = "jump", "drift"
@@ -26,7 +27,7 @@ class HostClockFault(OnServers):
         "The host's own wall clock jumps, ahead or back, or drifts, for all that runs there; its monotonic clock stays "
         "true. At the end the time is right again."
     )
-    needs = "host-clock"
+    backends = (HOST_CLOCK,)
     params = {
         "change": Param("what happens to it", choices=(JUMP, DRIFT)),
         "offset_ms": Param("jump: how far ahead; below 0, back", -86_400_000, 86_400_000, optional=True),
@@ -40,13 +41,11 @@ class HostClockFault(OnServers):
         FaultTemplate(name, "leader", variant="fast"),
         FaultTemplate(name, "minority", variant="slow"),
     )
-    by_default = False
-    on_request = True
     conflicts = {"clock": "a server's clock is skewed against that of its host, which has to be right"}
-    style = "clock"
     request = {"do": "host-clock"}
     start_verbs = ("has a wrong host clock", "have wrong host clocks")
     stop_verbs = ("has the right time again", "have the right time again")
+    simulation = "HostClockFault"
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.backends import NFT
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class HostKill(OnServers):
@@ -12,13 +13,15 @@ class HostKill(OnServers):
         "The host dies: its packets vanish without a TCP reset, and its server is killed. The server restarts when "
         "the fault ends."
     )
-    needs = "nft"
+    backends = (NFT,)
     effect = "down"
     deposing = (FaultTemplate(name, "leader", rank=3),)
     others = (FaultTemplate(name, "previous-leader"), FaultTemplate(name, "follower"))
     permanent = (FaultTemplate(name, "", rank=2),)
     outlasts = True
     simplicity = 4
-    style = "down"
     request = {"do": "kill", "how": "kill", "isolate": True}
     start_verbs = ("dies with its host", "die with their hosts")
+    drawn = Draw.ALWAYS
+    simulation = "HostKill"
+    synonyms = ("reboot",)

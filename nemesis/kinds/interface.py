@@ -2,39 +2,43 @@
 
 The model.  A `Fault` is data: a line of a schedule.  A `Kind` answers every question that depends on the kind:
 
-    params, check_params    which parameters it takes, and within which bounds
-    needs                   the capability that each host must have
-    effects                 what it takes from which servers, as plain data for the history
-    requests                what the injectors of the hosts have to do
-    parts                   the faults that it consists of, if it is more than one
-    deposing, others, permanent, long, restarting, alone, draw, outlasts       how a storm draws it
-    simplicity              how much the shrinker prefers it
-    style, describe         how reports draw and describe it
+    params, check_params        which parameters it takes, and within which bounds
+    effect, effects             what it takes from which servers, as plain data for the history
+    backends                    by what means a host can cause it (`nemesis.kinds.backends`)
+    request, requests           what the injectors of the hosts have to do
+    simulation                  what the simulator does instead
+    parts                       the faults that it consists of, if it is more than one
+    drawn, the templates, draw  which storms draw it, and how
+    simplicity                  how much the shrinker prefers it
+    style, describe             how reports draw and describe it
 
 Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The rules:
 
 1.  A kind holds no state, and does no I/O.
-2.  No code outside a kind's file compares kinds by name.  The simulator registers a fault model under the kind's name.
-    On a host, the request (`do`) selects an action of `nemesis.injector.actions`.
+2.  A kind is declared once, in a module of this package.  Nothing else has to list it.  Its request names an action of
+    `nemesis.injector.actions`, and its simulation a fault model of `harness.simulator.fault_models`.
 3.  `effects` uses the terms of the history (`docs/history.md`); `checker` defines what they mean.
+4.  A new kind changes no seed's faults, unless it says that it is `drawn` without being asked for.
 
-Example: `nemesis/kinds/loss.py` is a complete kind.
+Example: `nemesis/kinds/loss.py` is a complete kind.  `docs/writing-a-fault.md` adds one with a new action.
 """
 
 from __future__ import annotations
 
+import enum
 import math
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
 from onethrone.nemesis.formatting import describe_links, join_names
+from onethrone.nemesis.kinds.backends import NFT, Backend
 
 Params = dict[str, Any]
 Request = dict[str, Any]
-"""One request to one host's injector, as `nemesis.injector.operations` documents it.  With `"by": POWER_COMMAND` it
+"""One request to one host's injector, as `nemesis.injector.actions` documents it.  With `"by": POWER_COMMAND` it
 goes to the power command instead."""
 
 POWER_COMMAND = "power-command"
@@ -44,8 +48,31 @@ CONVERGED = "converged"
 
 Effects = list[dict[str, Any]]
 
+EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data")
+"""The effects that the checkers know (`nemesis.faults` says what each means)."""
+LINK_EFFECTS = ("drops", "degraded")
+STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock"}
+"""How reports draw each effect."""
+
 LEAST_SIMPLE = 11
 """The simplicity of kinds that the shrinker has no preference for."""
+
+
+class Draw(enum.Flag):
+    """Where seeds draw a kind although nobody asked for it by name."""
+
+    NEVER = 0
+    SERVERS = enum.auto()
+    """Against servers that elect a leader among themselves."""
+    STORES = enum.auto()
+    """Against the store of a lease."""
+    CANDIDATES = enum.auto()
+    """Against the candidates for a lease."""
+    SWARM = enum.auto()
+    """In the subsets of kinds to which most simulated seeds restrict themselves."""
+    SWARM_DEPOSING = enum.auto()
+    """As the kind that deposes the leader, in such a subset that has none."""
+    ALWAYS = SERVERS | STORES | CANDIDATES | SWARM | SWARM_DEPOSING
 
 
 class FaultError(ValueError):
@@ -168,13 +195,22 @@ class Kind:
     """One sentence: what goes wrong."""
     noun: ClassVar[str] = ""
     """What a sentence calls it, such as "packet loss", if its name would not do."""
-    needs: ClassVar[str] = ""
-    """The capability that each host (`nemesis.injector.capabilities`) or the system ("step-down") needs, if any."""
+    synonyms: ClassVar[tuple[str, ...]] = ()
+    """What else people call it.  The error about such a word suggests this kind."""
     shaped: ClassVar[bool] = False
     """Whether it acts on links, and so takes a shape (`nemesis.grudges`)."""
     params: ClassVar[Mapping[str, Param]] = {}
     effect: ClassVar[str]
-    """Its effect in the history: down, paused, drops, degraded, clock or disk; "-" is none."""
+    """Its effect in the history: one of `EFFECTS`, or "-" for none."""
+
+    request: ClassVar[Request]
+    """The request to a host, without the fault's id and parameters.  Its `do` names the action."""
+    backends: ClassVar[tuple[Backend, ...]] = ()
+    """The means by which a host can cause it, best first.  Empty if every host can."""
+    simulation: ClassVar[str] = ""
+    """The name of its fault model in the simulator.  Empty if it cannot be simulated."""
+    not_attached: ClassVar[str] = ""
+    """Why it never hits a server that somebody else runs.  Empty if it may."""
 
     deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates that always depose the leader if they last longer than the ensemble takes to notice."""
@@ -195,11 +231,8 @@ class Kind:
     usual_targets: ClassVar[str] = ""
     """Its targets when a test asks for it and names none."""
 
-    by_default: ClassVar[bool] = True
-    """Whether a storm draws it when no kinds are asked for."""
-
-    on_request: ClassVar[bool] = False
-    """Whether seeds draw it only if it is asked for by name, also in the simulator, which draws other rare kinds."""
+    drawn: ClassVar[Draw] = Draw.NEVER
+    """Where seeds draw it although nobody asked for it.  Any other value changes the faults of those seeds."""
 
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
@@ -207,14 +240,68 @@ class Kind:
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
 
-    whole_host: ClassVar[bool] = False
-    """Whether the power command applies it, from outside the host, instead of the host's injector."""
+    refuses: ClassVar[bool] = False
+    """Whether its links answer with a reset, so that reports say "refused" instead of "cut off"."""
 
     simplicity: ClassVar[int] = LEAST_SIMPLE
     """The shrinker's order of kinds: 0 is the simplest."""
 
-    style: ClassVar[str] = "other"
-    """How reports draw it: cut, down, paused, clock, poor or other."""
+    @property
+    def style(self) -> str:
+        """How reports draw it: cut, down, paused, clock, poor or other.  By default, its effect decides."""
+        return STYLES.get(self.effect, "other")
+
+    @property
+    def templates(self) -> tuple[FaultTemplate, ...]:
+        """All its templates."""
+        return self.deposing + self.others + self.permanent + self.long + self.restarting + self.alone
+
+    @property
+    def needs(self) -> str:
+        """The names of its back ends as text, such as "netem".  Empty if every host can do it."""
+        return " or ".join(backend.name for backend in self.backends)
+
+    def works_with(self, capabilities: Collection[str]) -> bool:
+        """Whether a host can do it that has the capabilities with these names."""
+        return not self.backends or any(backend.name in capabilities for backend in self.backends)
+
+    def backend_on(self, capabilities: Mapping[str, str]) -> Backend | None:
+        """The back end that a host uses; None if it has none of them, or needs none.
+
+        Args:
+            capabilities: For each capability, "" if the host has it, otherwise the reason why not.
+        """
+        return next((backend for backend in self.backends if capabilities.get(backend.name) == ""), None)
+
+    def why_not(self, capabilities: Mapping[str, str]) -> str:
+        """Why a host cannot do it; empty if it can.
+
+        Args:
+            capabilities: As for `backend_on`.
+        """
+        reasons = [capabilities.get(backend.name, f"nothing is known of {backend.name}") for backend in self.backends]
+        return "; ".join(dict.fromkeys(reasons)) if all(reasons) else ""
+
+    def simulation_of(self, params: Params) -> str:
+        """The fault model for a fault with these parameters.  Empty if that fault cannot be simulated."""
+        return self.simulation
+
+    def declaration_problems(self) -> Iterator[str]:
+        """What is missing or wrong in this kind's declaration."""
+        yield from (f"it has no `{name}`" for name in ("name", "doc", "effect", "request") if not hasattr(self, name))
+        if getattr(self, "effect", "-") not in (*EFFECTS, "-"):
+            yield f"there is no effect {self.effect!r}; there are: {', '.join(EFFECTS)}, and '-' for none"
+        if hasattr(self, "request") and "do" not in self.request:
+            yield "its `request` has no `do`, the name of an action"
+        if self.backends and all(backend.is_prepared for backend in self.backends) and not self.not_attached:
+            yield "it has no `not_attached`, although only a server that the run starts can be prepared for it"
+        if not self.templates:
+            yield "no storm could draw it; give it a template, such as `others = (FaultTemplate(name, 'leader'),)`"
+        if not self._overrides(Kind, "effects", "requests", "describe"):
+            yield "derive it from OnServers or OnLinks, or define `effects`, `requests` and `describe`"
+
+    def _overrides(self, base: type[Kind], *names: str) -> bool:
+        return all(getattr(type(self), name) is not getattr(base, name) for name in names)
 
     def check_params(self, fault: Fault) -> None:
         """Check rules beyond the bounds of single parameters.
@@ -343,11 +430,21 @@ class Kind:
 class OnServers(Kind):
     """A kind that acts on the servers of its targets."""
 
-    request: ClassVar[Request]
-    """The request, without the fault's id and parameters."""
     start_verbs: ClassVar[tuple[str, str]]
     """The verb that follows one server, and several, when the fault begins."""
     stop_verbs: ClassVar[tuple[str, str]] = ("is started again", "are started again")
+    """The same when it ends.  The default suits only a server that was down."""
+
+    def declaration_problems(self) -> Iterator[str]:
+        yield from super().declaration_problems()
+        effect = getattr(self, "effect", "down")
+        if effect in LINK_EFFECTS and not self._overrides(OnServers, "effects"):
+            yield f"{effect!r} is an effect on links; derive it from OnLinks"
+        if not self._overrides(OnServers, "describe"):
+            if not hasattr(self, "start_verbs"):
+                yield 'it has no `start_verbs`, such as ("is paused", "are paused")'
+            if effect != "down" and not self._overrides(OnServers, "stop_verbs"):
+                yield 'it has no `stop_verbs`, such as ("resumes", "resume")'
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [] if self.effect == "-" else [{self.effect: list(hosts)}]
@@ -368,21 +465,33 @@ class OnServers(Kind):
 class OnLinks(Kind):
     """A kind that acts on the links of a grudge: a host drops or loses what *comes to* it.
 
-    Every such kind takes the parameter `port`.  Other traffic then passes, so the links are degraded and never cut.
+    Every such kind whose action is `net` takes the parameter `port`.  Other traffic then passes, so the links are
+    degraded and never cut.
     """
 
     shaped = True
-    needs = "nft"
     effect = "degraded"
-    style = "poor"
+    request = {"do": "net"}
+    backends = (NFT,)
     at_sender: ClassVar[bool] = False
-    """Whether the kernel does it to what a host *sends* (queues: netem, tbf), so that the senders have to act."""
+    """Whether the kernel does it to what a host *sends* (queues, routes), so that the senders have to act."""
     link_state: ClassVar[str] = ""
     """The state of its links, to follow "are": "losing packets"."""
     healed_state: ClassVar[str] = "back to normal"
 
     def __init_subclass__(cls) -> None:
-        cls.params = {**cls.params, "port": cls.params.get("port", PORT)}
+        if cls.request == OnLinks.request:
+            cls.params = {**cls.params, "port": cls.params.get("port", PORT)}
+
+    def declaration_problems(self) -> Iterator[str]:
+        yield from super().declaration_problems()
+        if self.effect not in LINK_EFFECTS and not self._overrides(OnLinks, "effects"):
+            yield f"the effect of a fault of links is {' or '.join(LINK_EFFECTS)}"
+        if self.request == OnLinks.request and not self._overrides(OnLinks, "link"):
+            yield "it has no `link`, which says what happens to the packets"
+
+    def simulation_of(self, params: Params) -> str:
+        return "" if "port" in params else self.simulation
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"degraded" if "port" in params else self.effect: grudge}]
@@ -397,9 +506,10 @@ class OnLinks(Kind):
             params: The fault's parameters.
 
         Returns:
-            A value for `links` in a `net` request (`nemesis.injector.operations`), such as `{"drop": True}`.
+            A value for `links` in a `net` request (`nemesis.injector.actions`), such as `{"drop": True}`.
+            By default the parameters themselves, for another action.
         """
-        raise NotImplementedError
+        return params
 
     def extra_fields(self, params: Params) -> Request:
         """Extra fields of the `net` request, given the fault's parameters."""
@@ -417,7 +527,7 @@ class OnLinks(Kind):
         extra = self.extra_fields(own) | {name: value for name, value in fault.params.items() if name == "port"}
         return {
             host: {
-                "do": "net",
+                **self.request,
                 "fault": fault.id,
                 "links": {address: link for other in others for address in addresses[other]},
                 **({"routed": [addresses[other][0] for other in others]} if self.at_sender else {}),

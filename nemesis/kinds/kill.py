@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class Kill(OnServers):
@@ -19,6 +19,8 @@ class Kill(OnServers):
     permanent = (FaultTemplate(name, "", rank=1),)
     outlasts = True
     simplicity = 0
-    style = "down"
     request = {"do": "kill", "how": "kill"}
     start_verbs = ("is killed", "are killed")
+    drawn = Draw.ALWAYS
+    simulation = "Kill"
+    synonyms = ("crash",)

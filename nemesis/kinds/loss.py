@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import PERCENT, FaultTemplate, OnLinks, Params
+from onethrone.nemesis.kinds.interface import PERCENT, Draw, FaultTemplate, OnLinks, Params
 
 
 class PacketLoss(OnLinks):
@@ -16,6 +16,8 @@ class PacketLoss(OnLinks):
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 7
+    drawn = Draw.ALWAYS
+    simulation = "PacketLoss"
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"loss_percent": params["percent"]}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Params
 
 
 class Partition(OnLinks):
@@ -37,7 +37,12 @@ class Partition(OnLinks):
     )
     outlasts = True
     simplicity = 2
-    style = "cut"
+    drawn = Draw.ALWAYS
+    simulation = "Partition"
+    synonyms = ("isolate",)
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}
+
+    def simulation_of(self, params: Params) -> str:
+        return "CutPort" if "port" in params else self.simulation

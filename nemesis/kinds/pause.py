@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class Pause(OnServers):
@@ -24,7 +24,8 @@ class Pause(OnServers):
     permanent = (FaultTemplate(name, "", rank=3),)
     outlasts = True
     simplicity = 1
-    style = "paused"
     request = {"do": "pause"}
     start_verbs = ("is paused", "are paused")
     stop_verbs = ("resumes", "resume")
+    drawn = Draw.ALWAYS
+    simulation = "Pause"

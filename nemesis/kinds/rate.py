@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import BYTES_PER_S, FaultTemplate, OnLinks, Params, log_uniform
+from onethrone.nemesis.kinds.interface import BYTES_PER_S, Draw, FaultTemplate, OnLinks, Params, log_uniform
 
 
 class Rate(OnLinks):
@@ -16,6 +16,8 @@ class Rate(OnLinks):
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 8
+    drawn = Draw.ALWAYS
+    simulation = "RateLimit"
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"bytes_per_s": params["bytes_per_s"]}

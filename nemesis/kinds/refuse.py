@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnLinks, Params
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnLinks, Params
 
 
 class Refuse(OnLinks):
@@ -27,9 +27,9 @@ class Refuse(OnLinks):
     )
     permanent = (FaultTemplate(name, "", "isolate"),)
     outlasts = True
-    by_default = False
-    on_request = True
-    style = "cut"
+    drawn = Draw.STORES | Draw.CANDIDATES | Draw.SWARM_DEPOSING
+    simulation = "RefusingLinks"
+    refuses = True
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"refuse": True}

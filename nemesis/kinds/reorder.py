@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.interface import DELAY_MS, PERCENT, AtSender, FaultTemplate, Params, log_uniform
+from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.interface import DELAY_MS, PERCENT, AtSender, Draw, FaultTemplate, Params, log_uniform
 
 
 class Reorder(AtSender):
@@ -12,9 +13,11 @@ class Reorder(AtSender):
     noun = "packet reordering"
     link_state = "reordering packets"
     doc = "A random fraction of the packets overtakes the others, which are delayed."
-    needs = "netem"
+    backends = (NETEM,)
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
     others = (FaultTemplate(name, "", "shatter"),)
+    drawn = Draw.ALWAYS
+    simulation = "PacketReordering"
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50)), "delay_ms": log_uniform(rng, 5, 100)}

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Draw, Fault, FaultError, FaultTemplate, OnServers
 
 
 class RollingRestart(OnServers):
@@ -21,9 +21,10 @@ class RollingRestart(OnServers):
     effect = "down"
     usual_targets = "oldest"
     deposing = (FaultTemplate(name, "oldest", low=0.8, rank=10), FaultTemplate(name, "leader", low=0.8, rank=10))
-    style = "down"
     request = {"do": "kill", "how": "stop"}
     start_verbs = ("is stopped", "are stopped")
+    drawn = Draw.ALWAYS
+    simulation = "GracefulStop"
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.interface import BYTES_PER_S, AtSender, FaultTemplate, Params, log_uniform
+from onethrone.nemesis.kinds.backends import TBF
+from onethrone.nemesis.kinds.interface import BYTES_PER_S, AtSender, Draw, FaultTemplate, Params, log_uniform
 
 
 class Slow(AtSender):
@@ -12,10 +13,12 @@ class Slow(AtSender):
     noun = "slow network"
     link_state = "slow"
     doc = "Packets queue at their sender and arrive late, at a limited number of bytes a second."
-    needs = "tbf"
+    backends = (TBF,)
     params = {"bytes_per_s": BYTES_PER_S}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 9
+    drawn = Draw.ALWAYS
+    simulation = "SlowLinks"
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"bytes_per_s": log_uniform(rng, 300, 20_000)}

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.backends import STEP_DOWN
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class StepDown(OnServers):
     name = "step-down"
     doc = "The server is asked to give up its leadership; one that does not lead is not affected."
-    needs = "step-down"
+    backends = (STEP_DOWN,)
     effect = "-"
     others = (FaultTemplate(name, "leader", low=0.02, high=0.1), FaultTemplate(name, "elected", low=0.02, high=0.1))
     request = {"do": "step-down"}
     start_verbs = ("is asked to step down", "are asked to step down")
     stop_verbs = ("may lead again", "may lead again")
+    drawn = Draw.ALWAYS
+    simulation = "StepDownRequest"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
 
 
 class Stop(OnServers):
@@ -15,6 +15,8 @@ class Stop(OnServers):
     permanent = (FaultTemplate(name, "", rank=4),)
     outlasts = True
     simplicity = 3
-    style = "down"
     request = {"do": "kill", "how": "stop"}
     start_verbs = ("is stopped", "are stopped")
+    drawn = Draw.ALWAYS
+    simulation = "GracefulStop"
+    synonyms = ("restart",)  # by its spelling, that is closest to `restore`, which changes data

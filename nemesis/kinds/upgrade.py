@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.backends import RELEASES
 from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 
@@ -22,15 +23,13 @@ class Upgrade(OnServers):
         "The server is stopped gracefully, and starts again at the end in another release, newer or older, with its "
         "data. It stays in that release."
     )
-    needs = "releases"
+    backends = (RELEASES,)
     params = {"version": Param('a release in quotes, such as "2.12.4"', text=VERSION)}
     effect = "down"
     usual_targets = "oldest"
     others: ClassVar[tuple[FaultTemplate, ...]] = (FaultTemplate(name, "leader"), FaultTemplate(name, "oldest"))
-    by_default = False
-    on_request = True
-    style = "down"
     request = {"do": "upgrade", "how": "stop"}
+    not_attached = "the server is somebody else's, so its release is never changed"
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

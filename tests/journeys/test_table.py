@@ -23,7 +23,6 @@ from onethrone.harness.cli.options import RunPath
 from onethrone.harness.export.formats import EXPORT_FORMATS
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS as FAULT_KINDS
 from onethrone.nemesis.faults import Fault
 from tests.journeys import record
@@ -149,7 +148,7 @@ def faults_of(folder: Path) -> list[dict[str, Any]]:
 def usual_faults(folder: Path) -> list[Fault]:
     """The faults of a run that any host can do.  The simulator draws others too, which a kernel may refuse."""
     faults = schedules.load(folder / "schedule.json").faults
-    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in (storm.NETEM, storm.DEVICE_MAPPER)]
+    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in ("netem", "device-mapper")]
 
 
 def runs_it_again(result: CommandResult, run: Run) -> None:

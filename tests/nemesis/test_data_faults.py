@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 
 from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, check, describe_changes
+from onethrone.nemesis.faults import BACKENDS, Fault, FaultError, check, describe_changes
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.storm import Variety
 
 DATA = ("wipe", "restore", "truncate", "bitflip")
-CAPABILITIES = {kind.needs for kind in KINDS.values()}
+CAPABILITIES = set(BACKENDS)
 
 
 def of_data(schedule: Schedule) -> list[Fault]:
@@ -21,7 +22,9 @@ def of_data(schedule: Schedule) -> list[Fault]:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_storm_changes_the_data_of_one_server_while_nothing_else_happens(seed: int) -> None:
-    schedule = storm.draw(seed, 3, 90, capabilities=CAPABILITIES, kinds=(*DATA, "kill", "partition"), lasting=0.7)
+    schedule = storm.draw(
+        seed, 3, 90, capabilities=CAPABILITIES, kinds=(*DATA, "kill", "partition"), variety=Variety(lasting=0.7)
+    )
     first, *later = of_data(schedule)
     assert {fault.kind for fault in of_data(schedule)} == set(DATA)
     assert {fault.targets for fault in later} == {f"@{first.id}"}

@@ -6,7 +6,20 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, ResolvedFault, check, conflicts, resolve
+from onethrone.checker import fault_effects
+from onethrone.harness.simulator.fault_models import fault_models
+from onethrone.nemesis.faults import (
+    BACKENDS,
+    KINDS,
+    Fault,
+    FaultError,
+    ResolvedFault,
+    check,
+    check_actions,
+    conflicts,
+    resolve,
+)
+from onethrone.nemesis.kinds.interface import EFFECTS
 from onethrone.nemesis.targets import ClusterView
 from tests.nemesis import fault_tables
 
@@ -142,15 +155,13 @@ def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
 
 
 def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
-    assert {kind.needs for kind in KINDS.values()} <= {
-        "",
+    assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
         "tbf",
         "frames",
         "netem",
         "dup",
         "faketime",
-        "mount",
         "step-down",
         "releases",
         "freeze",
@@ -163,6 +174,12 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
     assert all(kind.doc.endswith(".") for kind in KINDS.values())
 
 
+def test_every_kind_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
+    check_actions()
+    assert {kind.simulation for kind in KINDS.values()} <= {"", *fault_models()}
+    assert set(EFFECTS) == {*fault_effects.ON_HOSTS, *fault_effects.ON_LINKS}
+
+
 def test_the_tables_in_the_docs_are_what_the_code_says() -> None:
     text = "".join(page.read_text(encoding="utf-8") for page in fault_tables.PAGES)
     assert [header for header in fault_tables.tables() if header not in text] == []
@@ -172,7 +189,7 @@ def test_the_tables_in_the_docs_are_what_the_code_says() -> None:
 def test_the_page_on_faults_says_what_each_capability_takes() -> None:
     table = fault_tables.PAGES[0].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
     documented = {line.split("`")[1] for line in table.splitlines()[2:]}
-    assert documented == {kind.needs for kind in KINDS.values() if kind.needs}
+    assert documented == BACKENDS.keys()
 
 
 def test_the_clients_of_a_store_are_its_candidates() -> None:

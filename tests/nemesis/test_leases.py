@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from onethrone.nemesis import lease_storm
-from onethrone.nemesis.faults import KINDS, Fault, default_kinds, resolve
+from onethrone.nemesis.faults import KINDS, Draw, Fault, default_kinds, resolve
 from onethrone.nemesis.lease_storm import Roles, default_s, draw
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
@@ -23,7 +23,7 @@ VIEW = ClusterView(
     waiting=("c4", "c2"),
 )
 """c1 has lost the lease to c3, and acts all the same."""
-USUAL = (*default_kinds(), *lease_storm.ALSO_BY_DEFAULT)
+USUAL = tuple(default_kinds(Draw.STORES))
 LEASE_S = 4.0
 
 

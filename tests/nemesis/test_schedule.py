@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import KINDS, Fault, Kind, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, permanent
+from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, Pace, Variety, draw, permanent
 
 NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 
@@ -25,7 +25,7 @@ NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 @pytest.mark.parametrize("servers", [3, 5])
 def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed(servers: int, act_s: float) -> None:
     for seed in range(300):
-        faults = draw(seed, servers, 60.0, recovery_s=act_s).faults
+        faults = draw(seed, servers, 60.0, pace=Pace(recovery_s=act_s)).faults
         assert len(faults) >= 12, seed
         assert len({fault.kind for fault in faults}) >= 7, seed
 
@@ -40,7 +40,7 @@ def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed
 def test_every_schedule_keeps_its_rules(
     seed: int, servers: int, duration_s: float, detect_s: float, capabilities: tuple[str, ...]
 ) -> None:
-    drawn = draw(seed, servers, duration_s, capabilities=capabilities, detect_s=detect_s)
+    drawn = draw(seed, servers, duration_s, capabilities=capabilities, pace=Pace(detect_s=detect_s))
     assert parse(drawn.to_json()) == drawn
     for fault in drawn.faults:
         check(fault)
@@ -74,7 +74,7 @@ def test_the_storm_alternates_bursts_with_held_faults_and_waits_between_them(see
 
 def test_each_burst_deposes_the_leader_for_longer_than_it_takes_to_notice() -> None:
     for seed in range(50):
-        drawn = draw(seed, 5, 60.0, detect_s=1.5)
+        drawn = draw(seed, 5, 60.0, pace=Pace(detect_s=1.5))
         lasting = [
             fault
             for fault in drawn.faults
@@ -134,12 +134,12 @@ def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None
 @pytest.mark.parametrize("detect_s", [0.1, 1.5, 20.0])
 def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float | None, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
-        draw(1, 5, 1.0, recovery_s=act_s, detect_s=detect_s)
+        draw(1, 5, 1.0, pace=Pace(recovery_s=act_s, detect_s=detect_s))
     least_s = float(re.findall(r"use (\S+) s or more", str(caught.value))[0])
-    assert draw(1, 5, least_s, recovery_s=act_s, detect_s=detect_s).faults
+    assert draw(1, 5, least_s, pace=Pace(recovery_s=act_s, detect_s=detect_s)).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
-            draw(1, 5, least_s - 0.1, recovery_s=act_s, detect_s=detect_s)
+            draw(1, 5, least_s - 0.1, pace=Pace(recovery_s=act_s, detect_s=detect_s))
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
@@ -278,7 +278,7 @@ def assert_alone_and_early(drawn: Schedule, single: Fault) -> None:
 def test_where_a_run_has_the_time_every_second_storm_has_a_long_cut_and_nothing_beside_it() -> None:
     long = 0
     for seed in range(60):
-        drawn = draw(seed, 3, 200.0, lasting=0.5)
+        drawn = draw(seed, 3, 200.0, variety=Variety(lasting=0.5))
         early = [fault for fault in drawn.faults if fault.after][:4]  # the first faults of the first rounds
         cuts = [fault for fault in early if fault.kind == "partition" and (fault.for_s or 0) >= LONG_MIN_S]
         long += len(cuts)
@@ -291,7 +291,7 @@ def test_where_a_run_has_the_time_every_second_storm_has_a_long_cut_and_nothing_
 
 def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_misses_and_then_votes() -> None:
     for seed in range(40):
-        drawn = draw(seed, 3, 60.0, detect_s=1.4, recovery_s=12.0, restart_s=4.4)
+        drawn = draw(seed, 3, 60.0, pace=Pace(detect_s=1.4, recovery_s=12.0, restart_s=4.4))
         [restart] = [fault for fault in drawn.faults if fault.params.get("start") == "stale-voter"]
         assert_alone_and_early(drawn, restart)
         assert sum(bool(fault.until) for fault in drawn.faults if fault.at_s < restart.at_s) == 2, "epochs to forget"
@@ -299,7 +299,11 @@ def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_
         late, down, killed = parts["follower"], parts["all"], parts["leader"]
         assert killed.at_s - drawn.end_s(down) >= 4.4, "the others have the time to elect and to write"
         assert killed.at_s < drawn.end_s(late) < drawn.end_s(killed), "the late one starts while the leader is down"
-    for schedule in (draw(7, 3, 25.0, restart_s=9.0), draw(7, 3, kinds=("pause",), restart_s=4.4), draw(7, 3)):
+    for schedule in (
+        draw(7, 3, 25.0, pace=Pace(restart_s=9.0)),
+        draw(7, 3, kinds=("pause",), pace=Pace(restart_s=4.4)),
+        draw(7, 3),
+    ):
         assert not any(fault.params.get("start") == "stale-voter" for fault in schedule.faults)
 
 

@@ -3,27 +3,43 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
+from types import ModuleType
 
-from onethrone.harness.simulator.fault_models import FAULT_MODELS
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import BACKENDS, KINDS, kinds_in, register
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "writing-a-fault.md"
+KIND, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
 
 
 @contextmanager
-def registered_kind() -> Iterator[str]:
-    """Register the page's kind of fault and its model for the duration of the block, and yield its name."""
-    kinds, fault_models = dict(KINDS), dict(FAULT_MODELS)
-    source = "\n\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL))
-    future = "from __future__ import annotations\n"
+def registered_kind(source: str = KIND) -> Iterator[str]:
+    """Register the kind of fault in this source for the duration of the block, and yield its name."""
+    module, backends = ModuleType("written"), dict(BACKENDS)
+    exec(compile(source, str(PAGE), "exec"), vars(module))
+    [kind] = kinds_in(module)
+    register(kind)
     try:
-        exec(compile(future + source.replace(future, ""), str(PAGE), "exec"), {"__name__": "written"})
-        [name] = KINDS.keys() - kinds.keys()
-        yield name
+        yield kind.name
     finally:
-        for registry, before in ((KINDS, kinds), (FAULT_MODELS, fault_models)):
-            registry.clear()
-            registry.update(before)  # type: ignore[arg-type]
+        del KINDS[kind.name]
+        BACKENDS.clear()
+        BACKENDS.update(backends)
+
+
+def checkout_with_the_kind(folder: Path) -> Path:
+    """Make a package `onethrone` in the folder, with the page's two changes.  Returns the folder, for PYTHONPATH."""
+    package = folder / "onethrone"
+    shutil.copytree(ROOT / "nemesis", package / "nemesis")
+    for entry in (ROOT / "onethrone").iterdir():
+        if entry.name not in ("nemesis", "__pycache__"):
+            (package / entry.name).symlink_to(entry)
+    (folder / "pyproject.toml").symlink_to(ROOT / "pyproject.toml")
+    (package / "nemesis/kinds/no_route.py").write_text(KIND, encoding="utf-8")
+    with (package / "nemesis/injector/actions.py").open("a", encoding="utf-8") as actions:
+        actions.write(f"\n\n{ACTION}")
+    return folder

@@ -56,7 +56,9 @@ def faults() -> Mapping[str, Fault]:
     kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.alone or kind.params)]
     by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
     by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
-    by_name["refuse"] = Fault(id="f", kind="refuse", at_s=0.0, targets="leader", shape="isolate")
+    for name, kind in KINDS.items():
+        if kind.effect == "drops" and name != "partition" and all(param.optional for param in kind.params.values()):
+            by_name[name] = Fault(id="f", kind=name, at_s=0.0, targets="leader", shape="isolate")
     return {name: fault for name, fault in by_name.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
 
 

@@ -25,10 +25,9 @@ from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check.findings import Finding, Level
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.run_schedule import draw, run_op_value, usable_capabilities
+from onethrone.harness.runs.run_schedule import draw, run_op_value
 from onethrone.harness.systems.interface import Profile, System
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.faults import BACKENDS, CONVERGED, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
@@ -55,7 +54,7 @@ def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
 def check_default_run(plan: Plan) -> None:
     """Raises UsageError if `onethrone run` could not draw a schedule for this system."""
     plan = plan.replace(nemesis=NemesisPlan())
-    draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
+    draw(plan, system_of(plan), set(BACKENDS))
 
 
 def start_limit_s(plan: Plan) -> float:
@@ -75,7 +74,7 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     ]
     if system.profile().lease:  # a cut is the test itself, and no part of a description
         del faults[1:]
-    elif not any(own[storm.STEP_DOWN] for own in usable_capabilities({host: {} for host in hosts}, system).values()):
+    elif all(system.server(host).step_down for host in hosts):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     unsupported = {kind for host in hosts for kind in system.server(host).unsupported_faults}
     lease = system.profile().lease

@@ -30,6 +30,7 @@ from onethrone.harness.common.lease_leaderships import LeaseLeadership
 from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
 from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
+from onethrone.nemesis.faults import is_refusal
 
 RENEWAL_SHARE = 0.6
 """The least share of a lease that is left when a fault begins.  Clients renew about three times a lease."""
@@ -61,7 +62,7 @@ class Disruption(NamedTuple):
         causes: dict[Effect, Cause] = {
             "down": "stopped" if is_graceful(self.fault) else "killed",
             "paused": "paused",
-            "cut": "refused" if self.fault.kind == "refuse" else "cut-off",
+            "cut": "refused" if is_refusal(self.fault.kind) else "cut-off",
             "store": "store-lost",
         }
         return causes.get(self.effect, "degraded")

@@ -19,7 +19,7 @@ from onethrone.harness.runs.elections.first_act import await_first_act
 from onethrone.harness.runs.elections.lease_watch import LeaseWatch
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 
@@ -37,22 +37,22 @@ class LeaseRules:
     ) -> Schedule:
         """A kind is drawn for the store or for the candidates if all hosts of that role can do it."""
         system, asked_for = self._system, plan.nemesis.kinds
-        wanted = asked_for or [*default_kinds(), *lease_storm.ALSO_BY_DEFAULT]
-        storm.check_kinds(wanted, [kind.needs for kind in KINDS.values()])
+        storm.check_kinds(asked_for, BACKENDS)
 
         def can_do(host: str, kind: str) -> bool:
-            return KINDS[kind].needs in ("", *capabilities[host]) and kind not in system.server(host).unsupported_faults
+            return KINDS[kind].works_with(capabilities[host]) and kind not in system.server(host).unsupported_faults
 
-        def kinds_of(role: Collection[str]) -> list[str]:
+        def kinds_of(role: Collection[str], where: Draw) -> list[str]:
             """A fault of links has ends on hosts of both roles."""
+            wanted = asked_for or default_kinds(where)
             return [k for k in wanted if all(can_do(host, k) for host in (capabilities if KINDS[k].shaped else role))]
 
         run_op = msgspec.convert(run, RunOp)
         stores, candidates = run_op.voters, run_op.candidates
-        of_candidates = [kind for kind in kinds_of(candidates) if asked_for or kind not in lease_storm.ON_REQUEST]
+        of_stores, of_candidates = kinds_of(stores, Draw.STORES), kinds_of(candidates, Draw.CANDIDATES)
         return lease_storm.draw(
             run["seed"],
-            lease_storm.Roles(len(stores), len(candidates), kinds_of(stores), of_candidates),
+            lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates),
             self._lease.duration_s,
             time_limit_s(plan, system),
             triggers=plan.nemesis.triggers,

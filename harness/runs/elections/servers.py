@@ -22,6 +22,7 @@ from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.storm import Variety
 from onethrone.nemesis.targets import ClusterView
 
 REPORT_LAG_S = 0.15
@@ -52,8 +53,7 @@ class ServerRules:
             cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
             typical_boot_s=profile.timing.typical_boot_s,
             restart_s=profile.timing.restart_s,
-            triggers=plan.nemesis.triggers,
-            events=events_of(plan, system),
+            variety=Variety(triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system))),
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
         )
 

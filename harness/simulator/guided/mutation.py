@@ -27,8 +27,8 @@ from onethrone.checker.history import Op
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
-from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
-from onethrone.nemesis.faults import KINDS, Fault, When, default_kinds
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, simulated_kinds
+from onethrone.nemesis.faults import KINDS, Fault, When
 from onethrone.nemesis.kinds.interface import FaultTemplate, log_uniform
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
 from onethrone.nemesis.targets import REPORTER
@@ -160,7 +160,7 @@ def _add(
     """One more fault, if there is room.  Simple kinds are more likely, since they are the most precise."""
     if len(faults) == FAULTS_MAX:
         return
-    kinds = [KINDS[name] for name in parameters.kinds or default_kinds()]
+    kinds = [KINDS[name] for name in parameters.kinds or simulated_kinds()]
     [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
     template = rng.choice(kind.deposing + kind.others or (FaultTemplate(kind.name, ""),))
     # Which follower a fault hits depends on its id, so ids leave gaps.

@@ -73,7 +73,7 @@ def test_an_capability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[
 
 def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> None:
     of_the_system_and_the_plan = {"step-down", "releases", "data-dir", "data-copy", "host-clock"}
-    needs = {kind.needs for kind in KINDS.values() if not kind.whole_host}
+    needs = {kind.needs for kind in KINDS.values() if "by" not in kind.request}
     assert needs - {"", *of_the_system_and_the_plan} <= reports[FINE].capabilities.keys()
 
 

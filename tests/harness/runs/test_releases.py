@@ -13,7 +13,7 @@ import onethrone
 from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs import releases, run_schedule
-from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.faults import BACKENDS, Fault
 from onethrone.nemesis.schedule import Schedule
 
 pytestmark = pytest.mark.filterwarnings("ignore:The verdict is unknown")  # the system claims nothing
@@ -109,7 +109,7 @@ def test_a_server_keeps_its_new_release_until_another_upgrade(live: onethrone.Cl
 
 def drawn(system: str, kind: str) -> list[Fault]:
     plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(kinds=(kind,)))
-    return list(run_schedule.draw(plan, system_of(plan), {one.needs for one in KINDS.values()}).schedule.faults)
+    return list(run_schedule.draw(plan, system_of(plan), set(BACKENDS)).schedule.faults)
 
 
 def test_a_storm_cuts_the_ports_of_its_own_system() -> None:

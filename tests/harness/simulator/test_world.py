@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -368,11 +369,12 @@ PARAMS: dict[str, dict[str, Any]] = {
 HARMLESS_TO_TCP = ("duplicate",)
 
 
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if KINDS[kind].needs != "releases"])
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if KINDS[kind].simulation])
 def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(kind: str) -> None:
     ensemble = Ensemble(servers=5, parameters=SimulationParameters(fault_latency=20 * MS))
     leader = ensemble.settle()
-    fault = Fault("f1", kind, 1.0, 4.0, "leader", "isolate" if KINDS[kind].shaped else "", PARAMS.get(kind, {}))
+    params = PARAMS.get(kind) or KINDS[kind].draw(random.Random(1), KINDS[kind].templates[0].variant)
+    fault = Fault("f1", kind, 1.0, 4.0, "leader", "isolate" if KINDS[kind].shaped else "", params)
     ensemble.run_faults(fault)
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     op = ensemble.record.ops[-1]

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
@@ -13,72 +19,71 @@ from onethrone.harness.report.faults import style
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
-from onethrone.harness.simulator.fault_models import FAULT_MODELS
-from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, simulated_kinds
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import KINDS, Fault, check, register, resolve
-from onethrone.nemesis.injector import net
+from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, check, check_actions, default_kinds, resolve
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import ClusterView
 from tests.nemesis import fault_tables
-from tests.support.documented_fault import registered_kind
+from tests.support.documented_fault import KIND, checkout_with_the_kind, registered_kind
 from tests.support.simulated import Ensemble
 
-PARAMS = {"percent": 20, "bytes_per_s": 4000}
+FAULT = Fault("f1", "no-route", 1.0, 4.0, "leader", "isolate")
+SCHEDULE = Schedule(
+    seed=7, servers=3, faults=(FAULT,), warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=25.0, duration_s=30.0
+)
+VIEW = ClusterView(servers=("n1", "n2"), leader="n2")
+SIMULATION = 'simulation = "Partition"'
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def kind() -> Iterator[str]:
     with registered_kind() as name:
         yield name
 
 
-def fault_of(kind: str) -> Fault:
-    return Fault("f1", kind, 1.0, 4.0, "leader", "isolate", PARAMS)
-
-
 def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
-    drawn = draw(7, 5, kinds=(kind, "kill"))
+    drawn = draw(7, 5, kinds=(kind, "kill"), capabilities=("routes",))
     assert {fault.kind for fault in drawn.faults} == {kind, "kill"}
     for fault in drawn.faults:
         check(fault)
     assert parse(drawn.to_json()) == drawn
 
 
-def test_a_host_is_asked_for_what_its_injector_understands(kind: str) -> None:
-    resolved = resolve(fault_of(kind), ClusterView(servers=("n1", "n2"), leader="n2"), seed=1)
-    assert resolved.effects == [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}]
-    orders = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]})
-    assert orders["n1"]["do"] == "net"
-    assert net.check_links(orders["n1"]["links"]) == {"10.0.0.2": {"loss_percent": 20, "bytes_per_s": 4000}}
+def test_it_changes_no_seed_that_does_not_ask_for_it() -> None:
+    def drawn() -> object:
+        return draw(7, 5, capabilities=("nft", "routes")), [draw_parameters(seed).kinds for seed in range(300)]
+
+    before = drawn()
+    with registered_kind(KIND.replace("others =", "deposing =")):
+        assert drawn() == before
+
+
+def test_the_senders_are_asked_for_its_action(kind: str) -> None:
+    resolved = resolve(replace(FAULT, shape="deaf"), VIEW, seed=1)
+    assert resolved.effects == [{"drops": {"n2": ["n1"]}}]
+    [(host, request)] = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]}).items()
+    assert (host, request["do"], list(request["links"])) == ("n1", "route", ["10.0.0.2"])
+    assert "port" not in KINDS[kind].params, "its action would cut every port"
 
 
 def test_the_simulator_injects_and_undoes_it(kind: str) -> None:
     ensemble = Ensemble(servers=3)
     leader = ensemble.settle()
-    ensemble.run_faults(fault_of(kind))
+    ensemble.run_faults(FAULT)
     ensemble.until(lambda: ensemble.is_in_force("f1"))
-    paths = {ends: path for ends, path in ensemble.world.network.paths.items() if leader in ends and ends[0] != ends[1]}
-    assert {(round(path.lost, 6), path.rate) for path in paths.values()} == {(0.2, 4000)}
+    paths = [path for ends, path in ensemble.world.network.paths.items() if leader in ends and ends[0] != ends[1]]
+    assert all(path.blocked for path in paths)
     ensemble.until(lambda: ensemble.is_over("f1"))
-    assert not any(path.disturbed for path in paths.values())
+    assert not any(path.blocked for path in paths)
 
 
 def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: str) -> None:
-    schedule = Schedule(
-        seed=7,
-        servers=3,
-        duration_s=30.0,
-        warm_up_s=1.0,
-        majority_at_s=20.0,
-        full_recovery_at_s=25.0,
-        faults=(fault_of(kind),),
-    )
-    run = simulate(7, servers=3, schedule=schedule)
+    run = simulate(7, servers=3, schedule=SCHEDULE)
     assert not run.broken
     [fault] = Timeline.of(run.ops).faults.values()
-    assert (fault.kind, style(fault), fault.outcome) == (kind, "poor", "verified")
+    assert (fault.kind, style(fault), fault.outcome) == (kind, "cut", "verified")
 
 
 def search(case: Case, fails: Callable[[Case], bool]) -> Case:
@@ -88,55 +93,88 @@ def search(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 
 def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -> None:
-    case = Case(
-        Schedule(
-            seed=7,
-            servers=5,
-            duration_s=60.0,
-            warm_up_s=3.0,
-            majority_at_s=36.0,
-            full_recovery_at_s=48.0,
-            faults=(fault_of(kind),),
-        ),
-        (7,),
-        SimulationParameters(),
-    )
+    case = Case(SCHEDULE, (7,), SimulationParameters())
     assert search(case, lambda case: bool(case.faults)).faults[0].kind == "kill"
     shrunk = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
-    assert shrunk.params.keys() == PARAMS.keys(), "it needs both"
     assert (shrunk.for_s or 0) < 4.0
 
 
 def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
-    value = resolve(fault_of(kind), ClusterView(servers=("n1", "n2"), leader="n2"), seed=1).value("start")
-    assert KINDS[kind].describe(True, ["n1", "n2"], value) == f"the links between n1 and n2 are disturbed ({kind})"
-    assert f"| `{kind}` |" in fault_tables.updated(fault_tables.PAGES[0].read_text())
+    op = Op(0, 1, "nemesis", "ok", kind, resolve(FAULT, VIEW, seed=1).value("start"))
+    assert "the links between n1 and n2 are without a route" in describe_op(op)
+    assert f"| `{kind}` |" in fault_tables.updated(fault_tables.PAGES[0].read_text(encoding="utf-8"))
 
 
-def test_a_kind_without_a_fault_model_is_refused_by_the_simulator(kind: str) -> None:
-    del FAULT_MODELS[kind]
-    with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
-        simulate(
-            7,
-            servers=3,
-            schedule=Schedule(
-                seed=7,
-                servers=3,
-                duration_s=30.0,
-                warm_up_s=1.0,
-                majority_at_s=20.0,
-                full_recovery_at_s=25.0,
-                faults=(fault_of(kind),),
-            ),
-        )
+def test_the_simulator_refuses_a_kind_without_a_simulation_and_never_draws_it() -> None:
+    source = KIND.replace(SIMULATION, "drawn = Draw.ALWAYS").replace(
+        "import FaultTemplate", "import Draw, FaultTemplate"
+    )
+    with registered_kind(source) as kind:
+        assert kind in default_kinds()
+        assert kind not in simulated_kinds()
+        assert not any(kind in draw_parameters(seed).kinds for seed in range(50))
+        with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
+            simulate(7, servers=3, schedule=SCHEDULE)
 
 
-def test_a_name_is_registered_once(kind: str) -> None:
-    with pytest.raises(ValueError, match=kind):
-        register(KINDS[kind])
+@pytest.mark.parametrize(
+    ("old", "new", "says"),
+    [
+        ("doc =", "text =", "written.NoRoute: it has no `doc`"),
+        ('"no-route"', '"kill"', "the name 'kill' is taken"),
+        ('"drops"', '"dropped"', "there is no effect 'dropped'; there are: down, paused"),
+        ('"drops"', '"paused"', "the effect of a fault of links is drops or degraded"),
+        ('{"do": "route"}', '{"run": "route"}', "its `request` has no `do`"),
+        ('{"do": "route"}', '{"do": "net"}', "it has no `link`"),
+        ("others =", "rest =", "no storm could draw it"),
+        ('"follower", "isolate"', '"follower"', "it draws an invalid fault: no-route needs a shape"),
+        ("OnLinks", "OnServers", "derive it from OnLinks; it has no `start_verbs`.*; it has no `stop_verbs`"),
+        ("test=", "builds_on=", "its back end 'routes' has no `test`"),
+        ('"routes"', '"nft"', "another back end is called 'nft'"),
+        ("network=True", 'prepare="tables"', "it has no `not_attached`"),
+    ],
+)
+def test_a_wrong_declaration_is_refused_at_once(old: str, new: str, says: str) -> None:
+    with pytest.raises(DeclarationError, match=says), registered_kind(KIND.replace(old, new)):
+        pass
+
+
+def test_a_missing_action_or_fault_model_is_named() -> None:
+    with registered_kind(KIND.replace(SIMULATION, 'simulation = "Rift"')):
+        with pytest.raises(DeclarationError, match="no-route: no action does 'route'; there are: net, "):
+            check_actions()
+        with pytest.raises(DeclarationError, match="no-route: there is no fault model 'Rift'; there are: Kill, "):
+            simulate(7, servers=3, schedule=SCHEDULE)
+
+
+def test_a_host_uses_the_first_back_end_that_it_has() -> None:
+    source = KIND.replace("(ROUTES,)", "(ROUTES, NFT)").replace("import Backend", "import NFT, Backend")
+    with registered_kind(source) as name:
+        kind, (first, second) = KINDS[name], KINDS[name].backends
+        assert kind.backend_on({"routes": "", "nft": ""}) == first
+        assert kind.backend_on({"routes": "no ip", "nft": ""}) == second
+        assert SCHEDULE.refusals(
+            {"n1": {"routes": "no ip", "nft": ""}, "n2": {"routes": "no ip", "nft": "no nft"}}
+        ) == ["n2 cannot do no-route (f1): no ip; no nft"]
 
 
 def test_a_narrative_of_a_kind_that_this_program_does_not_know_says_what_it_can() -> None:
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": []}
     op = Op(0, 1, "nemesis", "ok", "meteor", value)
     assert "meteor of n1 begins" in describe_op(op)
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+def test_with_the_two_files_of_the_page_it_deposes_a_leader_on_hosts(tmp_path: Path) -> None:
+    (tmp_path / "cut.toml").write_text('[[fault]]\nkind = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
+    subprocess.run(
+        [sys.executable, "-m", "onethrone", "run", "--hosts", "lab:3", "--schedule", "cut.toml"],
+        cwd=tmp_path,
+        env=os.environ | {"PYTHONPATH": str(checkout_with_the_kind(tmp_path / "checkout"))},
+        check=True,
+        timeout=100,
+    )
+    ops = [json.loads(line) for line in (tmp_path / "results/latest/history.jsonl").read_text().splitlines()]
+    assert [op["value"]["step"] for op in ops if (op["f"], op["type"]) == ("no-route", "ok")] == ["start", "stop"]
+    assert len({op["process"] for op in ops if op["f"] == "state" and op["value"]["role"] == "LEADING"}) > 1

@@ -11,7 +11,6 @@ import pytest
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.targets import ClusterView
-from tests.support.documented_fault import registered_kind
 from tests.support.injectors import DEADLINE_S, RUNNING, Ensemble, Packets, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -66,18 +65,12 @@ def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three
     assert [pair for pair in pairs if packets.received(*pair, all_of_it=True)] == pairs
 
 
-def test_the_kind_that_the_page_on_faults_writes_is_applied_by_hosts(three: Ensemble, packets: Packets) -> None:
-    with registered_kind() as kind:
-        params = {"percent": 40, "bytes_per_s": 1e6}
-        fault = Fault(id="f1", kind=kind, at_s=0, for_s=1, targets="leader", shape="deaf", params=params)
-        resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
-        answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
-        assert {host: answer.ok for host, answer in answers.items()} == {"n2": True}
-        arrived = len(packets.received("n1", "n2", 1000, gap_s=0))
-        assert 480 < arrived < 720, "within 8 standard deviations of 600"
-        answers = three.injectors.send_all(resolved.undo(three.addresses), DEADLINE_S)
-        assert all(answer.ok for answer in answers.values())
-        assert packets.received("n1", "n2", 100, all_of_it=True)
+def test_one_fault_may_lose_packets_and_limit_their_rate(three: Ensemble, packets: Packets) -> None:
+    three.ask("n2", "net", fault="f1", links=from_(three, "n1", loss_percent=40, bytes_per_s=1e6))
+    arrived = len(packets.received("n1", "n2", 1000, gap_s=0))
+    assert 480 < arrived < 720, "within 8 standard deviations of 600"
+    three.ask("n2", "undo", fault="f1")
+    assert packets.received("n1", "n2", 100, all_of_it=True)
 
 
 def test_of_two_faults_on_one_link_the_second_still_holds_when_the_first_is_over(

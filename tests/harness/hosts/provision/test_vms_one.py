@@ -127,7 +127,7 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
     """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for too long."""
     for how, command in ENDS.items():
         injector = started()
-        injector.request("mount", 120, path=DATA, mapped=True).expect()
+        injector.request("map-disk", 120, path=DATA).expect()
         write = f"dd if=/dev/zero of={DATA}/file bs=4k count=1 conv=fsync"
         remote.run(write, deadline_s=60)
 
@@ -162,7 +162,7 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
 def test_a_disk_that_lied_has_only_what_came_before_and_nothing_of_it_stays(remote: Remote, started: Start) -> None:
     """The first lie is undone, the second is healed as after a silence, and in the third the injector is killed."""
     injector = started()
-    injector.request("mount", 120, path=DATA, mapped=True).expect()
+    injector.request("map-disk", 120, path=DATA).expect()
     first = injector.request("start", 60, server={"argv": ["sleep", "1000"], "cwd": DATA}).expect()["pid"]
     for fault, end in (("f1", "undo"), ("f2", "undo-all")):
         remote.run(f"echo before {fault} > {DATA}/old", deadline_s=60)
@@ -181,7 +181,7 @@ def test_a_disk_that_lied_has_only_what_came_before_and_nothing_of_it_stays(remo
 
 def test_a_disk_that_hangs_holds_up_no_other_request_and_its_lie_is_in_doubt(remote: Remote, started: Start) -> None:
     injector = started()
-    disk = injector.request("mount", 120, path=DATA, mapped=True).expect()["disk"]
+    disk = injector.request("map-disk", 120, path=DATA).expect()["disk"]
     injector.request("start", 60, server={"argv": ["sleep", "1000"]}).expect()
 
     def suspend(flags: int) -> None:

@@ -27,7 +27,6 @@ from onethrone.harness.systems.reports import (
 )
 from onethrone.harness.systems.toml_system.schema import read
 from onethrone.harness.systems.toml_system.system import TomlSystem
-from onethrone.nemesis import storm
 from tests.harness.systems.toml_system.on_host import remove_folder
 from tests.support.lab_runs import until
 from tests.support.pythons import PYTHONS
@@ -250,8 +249,8 @@ def test_a_disk_that_cannot_be_read_is_an_error_and_no_state(create: Create) -> 
 def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, has_keys: bool) -> None:
     keys = "step_down = 'resign'\ndata_dir = 'db'\nevents.elected = 'I lead'"
     system = create(LEADS + keys * has_keys).system
-    reasons = run_schedule.usable_capabilities({"n1": {storm.MOUNT: ""}}, system)["n1"]
-    assert (not reasons[storm.MOUNT], not reasons[storm.STEP_DOWN]) == (has_keys, has_keys)
+    reasons = run_schedule.usable_capabilities({"n1": {"mount": ""}}, system)["n1"]
+    assert (not reasons["mount"], not reasons["step-down"]) == (has_keys, has_keys)
     assert system.server("n1").init is None
     plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
     plan = plan.replace(nemesis=type(plan.nemesis)(triggers=1.0))
