@@ -162,7 +162,7 @@ def test_the_reference_of_plans_has_every_key() -> None:
 def test_the_reference_of_schedules_has_every_key() -> None:
     text = (ROOT / "docs/schedules.md").read_text(encoding="utf-8")
     saved_only = {"faults", "at_s", "for_s", "params"}
-    keys = {*schedule.Schedule.__struct_fields__, *Fault.__struct_fields__}
+    keys = {*schedule.Schedule.__struct_encode_fields__, *Fault.__struct_fields__}
     assert documented_keys(re.sub(r"## Triggers.*?\n## ", "", text, flags=re.DOTALL)) == keys - saved_only | {
         "at",
         "for",
