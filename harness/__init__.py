@@ -2,12 +2,24 @@
 
 An error says what is wrong, where, and what to do about it, so that nobody needs a traceback.  A violated promise is
 never an error: it is a verdict, with exit code 1.  Plug-ins import the errors as `onethrone.errors`.
+
+An error holds each option that it names as a field.  It spells them as flags, until an edge such as the Python API asks
+for its own spelling.  The text around them, which may quote a server or a user, is never searched.
+
+>>> error = UsageError("no hosts are given", remedy=Message("Give ", Option("hosts", "lab:5"), "."))
+>>> error.remedy
+'Give --hosts lab:5.'
+>>> error.spell(as_keyword)
+>>> error.remedy
+'Give hosts="lab:5".'
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
 
 LINE_MAX = 1000
 """Maximum number of characters in a line of an error."""
@@ -40,7 +52,84 @@ def describe_unexpected(error: BaseException) -> str:
     return f"{type(error).__name__}: {message}{function}"
 
 
-class UsageError(Exception):
+_IRREGULAR_FLAGS = {"settings": "--set", "promises": "--promise"}
+
+
+@dataclass(frozen=True)
+class Option:
+    """An option that a message names.  As a string, it is its flag.
+
+    Attributes:
+        keyword: Its name in the Python API, such as "time_limit_s".
+        value: A value to show with it; True for a switch that is on.
+    """
+
+    keyword: str
+    value: str | bool = False
+
+    def __str__(self) -> str:
+        flag = _IRREGULAR_FLAGS.get(self.keyword) or f"--{self.keyword.removesuffix('_s').replace('_', '-')}"
+        return f"{flag} {self.value}" if isinstance(self.value, str) else flag
+
+
+Spelling = Callable[[Option, bool], str]
+"""How an edge writes an option.  The second argument says whether it stands alone, and not in a sentence."""
+
+
+def as_flag(option: Option, is_alone: bool) -> str:
+    """The spelling of the command line."""
+    return str(option)
+
+
+def as_keyword(option: Option, is_alone: bool) -> str:
+    """The spelling of the Python API, and of the pytest marker."""
+    if option.value is False:
+        return option.keyword if is_alone else f"`{option.keyword}`"
+    return f"{option.keyword}=True" if option.value is True else f'{option.keyword}="{option.value}"'
+
+
+class Message:
+    """Text and options, in a row.  As a string, it names flags."""
+
+    def __init__(self, *parts: str | Option | Message) -> None:
+        self.parts: tuple[str | Option, ...] = tuple(
+            each for part in parts for each in (part.parts if isinstance(part, Message) else [part])
+        )
+
+    def spelled(self, spelling: Spelling) -> str:
+        """The text, with each option in this spelling."""
+        is_alone = len(self.parts) == 1
+        return "".join(spelling(part, is_alone) if isinstance(part, Option) else str(part) for part in self.parts)
+
+    def __str__(self) -> str:
+        return self.spelled(as_flag)
+
+
+Text = str | Option | Message
+
+
+class _Error(Exception):
+    """An error whose texts may name options.  `texts` has them with their fields, and the attributes as strings."""
+
+    message: str
+    remedy: str
+
+    def __init__(self, **texts: Text) -> None:
+        self.texts = {name: Message(text) for name, text in texts.items()}
+        self.spell(as_flag)
+
+    def spell(self, spelling: Spelling) -> None:
+        """Write the options in this spelling from now on."""
+        for name, text in self.texts.items():
+            setattr(self, name, _printable(text.spelled(spelling)))
+        self.args = (self.message,)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy is made without `__init__`, whose parameters differ among the subclasses."""
+        return Exception.__new__, (type(self), *self.args), vars(self)
+
+
+class UsageError(_Error):
     """Bad input: a file, a key, an option, or a machine that lacks something.  The command exits with 254.
 
     Args:
@@ -49,11 +138,10 @@ class UsageError(Exception):
         remedy: What the user should do about it.
     """
 
-    def __init__(self, message: str, *, where: str = "", remedy: str = "") -> None:
-        self.message = _printable(message)
-        self.where = _printable(where)
-        self.remedy = _printable(remedy)
-        super().__init__(message)
+    where: str
+
+    def __init__(self, message: Text, *, where: Text = "", remedy: Text = "") -> None:
+        super().__init__(message=message, where=where, remedy=remedy)
 
     @property
     def problem(self) -> str:
@@ -72,12 +160,12 @@ class UnusableHosts(UsageError):
         remedy: What the user should do about them.
     """
 
-    def __init__(self, problems: Sequence[str], *, remedy: str = "") -> None:
+    def __init__(self, problems: Sequence[str], *, remedy: Text = "") -> None:
         self.problems = problems
         super().__init__("\n".join(f"hosts: {problem}" for problem in problems), remedy=remedy)
 
 
-class HarnessError(Exception):
+class HarnessError(_Error):
     """The harness itself failed, which says nothing about the system under test.  The command exits with 255.
 
     Args:
@@ -85,10 +173,8 @@ class HarnessError(Exception):
         remedy: What the user should do about it.
     """
 
-    def __init__(self, message: str, *, remedy: str = "") -> None:
-        self.message = _printable(message)
-        self.remedy = _printable(remedy)
-        super().__init__(message)
+    def __init__(self, message: Text, *, remedy: Text = "") -> None:
+        super().__init__(message=message, remedy=remedy)
 
     @property
     def problem(self) -> str:
@@ -120,7 +206,7 @@ class HostError(HarnessError):
         host: str,
         message: str,
         *,
-        remedy: str = "",
+        remedy: Text = "",
         command: str = "",
         status: int | None = None,
         output: str = "",

@@ -27,14 +27,14 @@ from onethrone.checker.custom import NotTested, PromiseFunction, Violation, with
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import HarnessError, Message, Option, UsageError, as_keyword
 from onethrone.harness.common import embedding, exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.plan import custom, written_schedule
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.keywords import check_keywords, in_keywords, keywords_in_errors
+from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.leader_changes import leader_changes
@@ -208,7 +208,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
         plan, notices = plan_of(given, resources)
         progress = Progress(quiet=True)
         for notice in notices:
-            progress.log(in_keywords(notice))
+            progress.log(Message(notice).spelled(as_keyword))
         resources.enter_context(reserved(host_spec(plan.hosts), progress.log, os.getpid()))
         outcome = execute(plan, results_of(given).absolute(), progress, keep=bool(given.get("keep")))
     where = f"The run so far is in {outcome.folder.path}."
@@ -291,7 +291,11 @@ def simulate(
         elif repeat is None:
             source = SourceRun()
         else:
-            raise UsageError("there is no schedule to repeat", where="repeat", remedy="Give a run with --schedule.")
+            raise UsageError(
+                "there is no schedule to repeat",
+                where="repeat",
+                remedy=Message("Give a run with ", Option("schedule"), "."),
+            )
         if seed is None:
             seed = random.SystemRandom().randint(0, SEED_MAX) if source.seed is None else source.seed
         world = source.overridden(servers=servers, observers=observers, time_limit_s=time_limit_s, bug=bug)
@@ -395,5 +399,9 @@ def _as_usage_errors() -> Iterator[None]:
 @contextlib.contextmanager
 def as_library() -> Iterator[None]:
     """Leave the caller's process alone, and raise errors that are meant for a caller."""
-    with embedding.embedded(), keywords_in_errors(), _as_usage_errors():
-        yield
+    try:
+        with embedding.embedded(), _as_usage_errors():
+            yield
+    except (UsageError, HarnessError) as error:
+        error.spell(as_keyword)
+        raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.node import bugs
 
 
@@ -14,5 +14,6 @@ def check_bug(name: str, *keywords: str) -> None:
     if name not in names:
         guess = "".join(f"Did you mean {close}? " for close in difflib.get_close_matches(name, names, n=1))
         raise UsageError(
-            f"--bug {name}: there is no such bug", remedy=f"{guess}docs/node/bugs.md lists all planted bugs."
+            Message(Option("bug"), f" {name}: there is no such bug"),
+            remedy=f"{guess}docs/node/bugs.md lists all planted bugs.",
         )

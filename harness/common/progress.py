@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
+from onethrone.harness import Text
 from onethrone.harness.common.embedding import is_embedded
 from onethrone.harness.common.terminal import plain, printable
 
@@ -167,8 +168,9 @@ class Progress:
         """Counts from now if the clock is held, so that times are those of the history that begins."""
         self._start = self._start or time.monotonic()
 
-    def log(self, text: str) -> None:
+    def log(self, text: Text) -> None:
         """Prints a line that stays."""
+        text = str(text)
         LOG.info("%s", text)
         if self.quiet:
             return

@@ -9,7 +9,7 @@ from typing import Literal
 
 from onethrone.checker.imported import Imported, ImportedFile
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.importer.dates import Calendar
 from onethrone.harness.importer.parts import UNDATED, UNDERSTOOD, FileFacts, Intake, LogPart
 from onethrone.harness.importer.servers import Ensemble
@@ -50,7 +50,9 @@ def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], parts: Seq
         return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
     known = "" if len(formats) == 1 else f"The known systems are {join_with_and([known.name for known in formats])}. "
-    remedy = f"{known}For another system, write its patterns into a file, and give --system FILE.toml."
+    remedy = Message(
+        f"{known}For another system, write its patterns into a file, and give ", Option("system"), " FILE.toml."
+    )
     return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=remedy)
 
 

@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
-from onethrone.harness import UsageError
+from onethrone.harness import Option, UsageError
 from onethrone.harness.systems.log_formats import Timestamp
 from onethrone.harness.systems.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS, to_datetime, with_year
 
@@ -40,7 +40,7 @@ def parse_zone(text: str) -> tuple[str, tzinfo]:
         return text, ZoneInfo(text)
     except (KeyError, ValueError, OSError):
         remedy = "Give a name such as Europe/Berlin, or an offset such as +02:00."
-        raise UsageError(f"{text!r} is not a time zone", where="--zone", remedy=remedy) from None
+        raise UsageError(f"{text!r} is not a time zone", where=Option("zone"), remedy=remedy) from None
 
 
 @lru_cache(maxsize=256)
@@ -58,7 +58,7 @@ class Calendar:
 
     def __init__(self, zone: str | None = None, year: int | None = None) -> None:
         if year is not None and not YEAR_MIN <= year <= YEAR_MAX:
-            raise UsageError(f"{year} is not a year from {YEAR_MIN} to {YEAR_MAX}", where="--year")
+            raise UsageError(f"{year} is not a year from {YEAR_MIN} to {YEAR_MAX}", where=Option("year"))
         self.zone_name, self._zone = ("", UTC) if zone is None else parse_zone(zone)
         self.year = year
         self.anchor_ns: int | None = None
@@ -89,7 +89,7 @@ class Calendar:
         ns = with_year(stamp, year).ns
         return ns if self.year or ns <= latest_ns else with_year(stamp, year - 1).ns
 
-    def parse(self, text: str, option: str, day_ns: int) -> int:
+    def parse(self, text: str, option: Option, day_ns: int) -> int:
         """The time that an option gives.  A time of day is the one nearest to `day_ns`.  Raises UsageError."""
         has_day = re.match(r"\d\d:", text) is None
         try:

@@ -15,7 +15,7 @@ from onethrone.checker import catalog
 from onethrone.checker.imported import Imported, ImportedServer
 from onethrone.checker.schema import SCHEMA
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import HarnessError, Message, Option, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import working
 from onethrone.harness.importer import account, guess, history
@@ -85,7 +85,7 @@ def import_logs(logs: Sequence[str], options: ImportOptions) -> tuple[RunFolder,
 
 
 def _not_written(folder: RunFolder, error: OSError) -> HarnessError:
-    remedy = "Make room there, or keep results elsewhere with --results."
+    remedy = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
     return HarnessError(f"{folder.path}: the import cannot be written: {error.strerror}", remedy=remedy)
 
 
@@ -134,17 +134,22 @@ def _first_dated(log: Log, calendar: Calendar) -> int | None:
 def _window(options: ImportOptions, calendar: Calendar, span: Span) -> Span:
     """The part of the logs' span that --since and --until leave.  A time of day is nearest to the span's middle."""
     middle = max(span[1] - DAY_NS // 2, sum(span) // 2)
-    since = span[0] if options.since is None else calendar.parse(options.since, "--since", middle)
-    until = span[1] if options.until is None else calendar.parse(options.until, "--until", middle)
+    since = span[0] if options.since is None else calendar.parse(options.since, Option("since"), middle)
+    until = span[1] if options.until is None else calendar.parse(options.until, Option("until"), middle)
     return max(since, span[0]), min(until, span[1])
 
 
 def _checked(window: Span, span: Span, calendar: Calendar) -> Span:
     covered = f"from {calendar.format(span[0])} to {calendar.format(span[1])}"
     if window[0] > window[1]:
-        raise UsageError("no line is between --since and --until", remedy=f"The logs are {covered}.")
+        raise UsageError(
+            Message("no line is between ", Option("since"), " and ", Option("until")), remedy=f"The logs are {covered}."
+        )
     if window[1] - window[0] > LENGTH_MAX_NS:
-        raise UsageError(f"the logs span more than 10 years, {covered}", remedy="Give --since and --until.")
+        raise UsageError(
+            f"the logs span more than 10 years, {covered}",
+            remedy=Message("Give ", Option("since"), " and ", Option("until"), "."),
+        )
     return window
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, toml
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
@@ -45,14 +45,26 @@ def _shown(path: Path) -> str:
 def require_both(options: CandidateOptions) -> None:
     """Raise UsageError unless there is a store and a candidate."""
     if not options.store and not options.candidate:
-        remedy = f"Describe the whole election, as in {EXAMPLE}. To change a setting of a plan or a run, use --set."
-        raise UsageError(f"{words(options)[0]} needs --store and --candidate", remedy=remedy)
+        remedy = Message(
+            f"Describe the whole election, as in {EXAMPLE}. To change a setting of a plan or a run, use ",
+            Option("settings"),
+            ".",
+        )
+        raise UsageError(
+            Message(f"{words(options)[0]} needs ", Option("store"), " and ", Option("candidate")), remedy=remedy
+        )
     if not options.candidate:
-        remedy = "Give the command of your program, as in --candidate './my-operator'. To test the store, use --system."
-        raise UsageError("--store needs --candidate", remedy=remedy)
+        remedy = Message(
+            "Give the command of your program, as in ",
+            Option("candidate"),
+            " './my-operator'. To test the store, use ",
+            Option("system"),
+            ".",
+        )
+        raise UsageError(Message(Option("store"), " needs ", Option("candidate")), remedy=remedy)
     if not options.store:
-        remedy = f"Name where your program keeps its lease: --store {'|'.join(stores.names())}."
-        raise UsageError("--candidate needs --store", remedy=remedy)
+        remedy = Message("Name where your program keeps its lease: ", Option("store"), f" {'|'.join(stores.names())}.")
+        raise UsageError(Message(Option("candidate"), " needs ", Option("store")), remedy=remedy)
 
 
 def words(options: CandidateOptions) -> list[str]:
@@ -87,6 +99,10 @@ def _with_overrides(system: str, options: CandidateOptions) -> str:
             remedy = f'Change it there. Or write "{{{example}}}" as its value, and add {example} to [settings].'
             raise UsageError(f"{path} does not take its {key} from a setting", where=option, remedy=remedy)
         if value and "=" in str(value):
-            raise UsageError("a store with settings cannot replace that of a file", where=option, remedy="Use --set.")
+            raise UsageError(
+                "a store with settings cannot replace that of a file",
+                where=option,
+                remedy=Message("Use ", Option("settings"), "."),
+            )
         system += f"/{setting}={value}" if value else ""
     return system

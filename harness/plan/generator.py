@@ -9,7 +9,7 @@ import msgspec
 
 from onethrone.checker import schema
 from onethrone.checker.convergence_watch import longest_clock_ns
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.schedule import Schedule
@@ -61,7 +61,7 @@ def by_times(schedule: Schedule, where: str) -> Schedule:
         raise UsageError(
             "it has conditions, but no recorded times to repeat",
             where=where,
-            remedy="Give the folder of a run that used it, or leave out --repeat times.",
+            remedy=Message("Give the folder of a run that used it, or leave out ", Option("repeat"), " times."),
         )
     return timed(schedule)
 

@@ -1,45 +1,17 @@
-"""The keywords of the Python API: their check, and errors that name them where the command line names flags.
-
->>> in_keywords("Give --hosts lab:5, or add --trust. `onethrone run --hosts lab:5` does the same.")
-'Give hosts="lab:5", or add trust=True. `onethrone run --hosts lab:5` does the same.'
-"""
+"""Checks the keywords of a call of the Python API."""
 
 from __future__ import annotations
 
-import contextlib
-import re
 import types
 import typing
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from os import PathLike
 from typing import Any, Literal, get_args, get_origin
 
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import Option, UsageError
 from onethrone.harness.common.toml import did_you_mean
-from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.schema import DAY_S, WEEK_S
-from onethrone.harness.plan.trust import Untrusted
 from onethrone.nemesis.schedule import SEED_MAX
-
-_RENAMED = {
-    "set": "settings",
-    "time-limit": "time_limit_s",
-    "heal-after": "heal_after_s",
-    "lease-time": "lease_time_s",
-    "promise": "promises",
-}
-_SWITCHES = ("trust", "keep", "allow-host-clock", "yes-i-own-these-hosts")
-_OTHERS = (
-    "system", "hosts", "seed", "kinds", "schedule", "repeat", "plan", "workload", "max-down", "never", "bug", "store",
-    "candidate", "stores", "pypi", "upload", "probe", "results", "name", "ssh-config", "ssh", "servers", "observers",
-    "zone", "year", "since", "until",
-)  # fmt: skip
-_FLAG = re.compile(
-    r"`[^`\n]*`|(?<!\w)'[^'\n]*'"  # a command, or what the user wrote
-    rf"|(?<![\w-])--(?P<flag>{'|'.join([*_RENAMED, *_SWITCHES, *_OTHERS])})(?![\w-])"
-    r"(?: (?P<value>'[^'\n]*'|none\b|[\w.@~-]*[:,=/|][\w.@:,=/|-]*[\w/]))?"
-)
-_WRITTEN_SCHEDULE = re.compile(rf"/\S*/{re.escape(written_schedule.FILE_NAME)}")
 
 _RANGES = {
     "seed": (0, SEED_MAX),
@@ -74,8 +46,8 @@ def check_keywords(values: Mapping[str, object], keywords: type) -> None:
 
 def _problem(key: str, value: Any, hints: Mapping[str, Any]) -> str:
     if key not in hints:
-        renamed = _RENAMED.get(key.replace("_", "-"), "")
-        return f"there is no keyword {key!r}{did_you_mean(renamed if renamed in hints else key, hints)}"
+        renamed = next((name for name in hints if str(Option(name)) == f"--{key.replace('_', '-')}"), key)
+        return f"there is no keyword {key!r}{did_you_mean(renamed, hints)}"
     if value is None:
         return ""
     if not _fits(value, hints[key]):
@@ -109,32 +81,3 @@ def _describe(hint: Any) -> str:
     if origin is Sequence:
         return f"a list (each {_describe(arguments[0])})"
     return _NOUNS.get(origin, "a function")
-
-
-def in_keywords(text: str) -> str:
-    """A sentence of ours for a user of the API.  Commands in backticks, and quoted text, stay as they are."""
-    return _WRITTEN_SCHEDULE.sub("schedule", _FLAG.sub(_as_keyword, text))
-
-
-def _as_keyword(match: re.Match[str]) -> str:
-    flag, value = match["flag"], match["value"]
-    if flag is None:
-        return match[0]
-    keyword = _RENAMED.get(flag, flag.replace("-", "_"))
-    if flag in _SWITCHES:
-        return f"{keyword}=True {value or ''}".rstrip()
-    quoted = value and '"' + value.strip("'") + '"'
-    return f"{keyword}={quoted}" if quoted else keyword if match[0] == match.string else f"`{keyword}`"
-
-
-@contextlib.contextmanager
-def keywords_in_errors() -> Iterator[None]:
-    """Make the errors of the block name keywords instead of flags."""
-    try:
-        yield
-    except (UsageError, HarnessError) as error:
-        error.remedy = in_keywords(error.remedy)
-        if isinstance(error, UsageError) and not isinstance(error, Untrusted):  # which lists commands to the letter
-            error.message, error.where = in_keywords(error.message), in_keywords(error.where)
-            error.args = (error.message,)
-        raise

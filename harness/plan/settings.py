@@ -6,15 +6,17 @@ from collections.abc import Iterable
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import SystemSettings
 
+OPTION = Option("settings")
 
-def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> Plan:
+
+def with_settings(plan: Plan, changes: Iterable[str], option: Text = OPTION) -> Plan:
     """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
     settings: type[SystemSettings] = registry.load(plan.system).Settings
     try:
@@ -23,7 +25,9 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
         raise UsageError(error.message, where=option) from None
     problems: list[Problem] = []
     decoded = toml.decode(table, settings, problems)
-    toml.refuse("", [Problem("", "", f"{option} {problem}") for problem in problems])
+    if problems:
+        parts = [part for problem in problems for part in ("\n", option, f" {problem}")]
+        raise UsageError(Message(*parts[1:]))
     if not table:
         return plan
     before = plan.system_settings or settings()

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Option, Text, UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.notation import EnsembleSpec, SystemSpec
 
-OPTION = "--system"
+OPTION = Option("system")
 
 
-def apply(plan: Plan, text: str, where: str = OPTION) -> Plan:
+def apply(plan: Plan, text: str, where: Text = OPTION) -> Plan:
     """The plan with the one ensemble that the option names.  Raises UsageError."""
     with _in_option(text, where):
         ensemble = notation.parse_ensemble(text)
@@ -31,7 +31,7 @@ def ensembles(text: str) -> list[EnsembleSpec]:
         return notation.parse_ensembles(text)
 
 
-def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: str = OPTION) -> Plan:
+def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: Text = OPTION) -> Plan:
     """The plan with these systems; settings stay where the old system and the new one have the same."""
     name, version, changes = ensemble.default or SystemSpec(plan.system)
     absolute = functools.partial(registry.absolute, folder=Path())
@@ -49,7 +49,7 @@ def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: str = OPTION) -> Pl
 
 
 @contextmanager
-def _in_option(text: str, where: str = OPTION) -> Iterator[None]:
+def _in_option(text: str, where: Text = OPTION) -> Iterator[None]:
     """Make an error name the option, unless it names a file."""
     try:
         yield

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import tomli_w
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Document, Problem, Table
 from onethrone.harness.systems import notation, registry
@@ -35,7 +35,9 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: boo
     """
     document = toml.read(path, remedy)
     if "start" in document and not document.keys().isdisjoint(("patterns", "says")):
-        raise UsageError(f"{path}: this is a system file, not a plan", remedy=f"Give it as --system {path}")
+        raise UsageError(
+            f"{path}: this is a system file, not a plan", remedy=Message("Give it as ", Option("system"), f" {path}")
+        )
     simulated = os.path.exists(path.parent / "simulated.json")
     renamed = {} if TARGETS in kind.__struct_fields__ else _upgrade_lab(document, simulated=simulated)
     document = toml.upgrade(document, kind, renamed)

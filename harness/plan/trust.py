@@ -24,7 +24,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.embedding import notify
 from onethrone.harness.hosts import STATE_DIRECTORY
@@ -35,7 +35,7 @@ from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_of
 from onethrone.harness.systems.toml_system import programs, sources
 
-OPTION = "--trust"
+OPTION = Option("trust", True)
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
 
 _ANY = r"(?s:.*)"
@@ -139,7 +139,7 @@ class Untrusted(UsageError):
         super().__init__(
             "\n".join([*lines, *listing(unsafe, path.resolve().parent)]),
             where=str(path),
-            remedy=f"Nothing of this was run. If you have read it and trust it, add {OPTION}.",
+            remedy=Message("Nothing of this was run. If you have read it and trust it, add ", OPTION, "."),
         )
 
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 
 STAMP = "%Y%m%dT%H%M%SZ"
 """The name of a run's folder: when it was made."""
@@ -139,7 +139,7 @@ def check_writable(results: Path) -> None:
         reason = f"{existing} cannot be written to"
     else:
         return
-    raise UsageError(f"{results}: no run can be saved there: {reason}; choose another --results")
+    raise UsageError(Message(f"{results}: no run can be saved there: {reason}; choose another ", Option("results")))
 
 
 def check_name(name: str) -> None:
@@ -165,7 +165,9 @@ def create(results: Path, name: str) -> RunFolder:
             return RunFolder(path, results)
     except OSError as error:
         raise UsageError(
-            f"{results / name}: no run can be saved there: {error.strerror}; choose another --results"
+            Message(
+                f"{results / name}: no run can be saved there: {error.strerror}; choose another ", Option("results")
+            )
         ) from None
     raise UsageError(f"{results / name}: {_MAX_RUNS_PER_SECOND} runs began in this very second")
 

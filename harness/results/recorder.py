@@ -25,7 +25,7 @@ import msgspec
 
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, Message, Option
 from onethrone.harness.results import log_index
 
 NOTE_MAX = 2000
@@ -73,7 +73,9 @@ class Recorder(Writer):
         except OSError as error:
             self.failure = f"{self.path}: the history cannot be written: {error.strerror}"
             self.failed.set()
-        raise HarnessError(self.failure, remedy="Make room there, or keep results elsewhere with --results.")
+        raise HarnessError(
+            self.failure, remedy=Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
+        )
 
     def note(
         self, process: int | str, kind: OpType, f: str, value: Any, *, error: str | None = None, at: int | None = None

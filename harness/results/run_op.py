@@ -15,7 +15,7 @@ from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Ensemble, Profile, PromiseClaim, System
 
 SCHEMA = 1
@@ -149,7 +149,11 @@ def refuse_imported(folder: Path) -> None:
         raise UsageError(
             "this folder was imported from logs, so its faults are only a guess",
             where=str(folder),
-            remedy=f"Try the guess with `onethrone run --schedule {folder}`, and give the folder of that run.",
+            remedy=Message(
+                "Try the guess with `onethrone run ",
+                Option("schedule"),
+                f" {folder}`, and give the folder of that run.",
+            ),
         )
 
 

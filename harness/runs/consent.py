@@ -17,13 +17,13 @@ from collections.abc import Iterable
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
 from onethrone.nemesis.formatting import join_names
 
-OPTION = "--yes-i-own-these-hosts"
+OPTION = Option("yes_i_own_these_hosts", True)
 
 
 def with_consent(hosts: HostsPlan, confirmed: bool) -> HostsPlan:
@@ -46,7 +46,9 @@ def check_all(ensembles: Iterable[HostsPlan]) -> None:
         names = ", ".join(f'"{name}"' for name in forbidden)
         raise UsageError(
             f"hosts: faults would hit {join_names(forbidden)}, which Onethrone did not make",
-            remedy=f"If you may break them, add {OPTION}, or write allowed = [{names}] under [hosts] in the plan.",
+            remedy=Message(
+                "If you may break them, add ", OPTION, f", or write allowed = [{names}] under [hosts] in the plan."
+            ),
         )
 
 

@@ -8,7 +8,7 @@ The rules:
 
 1.  Options override a plan: the one that is given, or else that of the schedule's run.  Limits can only be tightened.
 2.  Trust and consent are the same for every caller, and nobody is prompted.
-3.  Errors and notices name flags.  The Python API turns those into its keywords (`harness.plan.keywords`).
+3.  Errors and notices hold options as fields (`harness.Option`).  Each caller spells them in its own way.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from typing import Any, Literal, NamedTuple, TypedDict
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, provenance
 from onethrone.harness.common.toml import Table
 from onethrone.harness.hosts.provision import registry as provisioners
@@ -134,7 +134,7 @@ class Options(RunOptions, total=False):
 
 def plan_of(
     options: Options, resources: ExitStack, *, dry_run: bool = False, default_lab: bool = True
-) -> tuple[plans.Plan, list[str]]:
+) -> tuple[plans.Plan, list[Text]]:
     """The checked plan that the options stand for, and notices of what the user may not expect.
 
     Args:
@@ -157,13 +157,14 @@ def plan_of(
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_custom_code(plan, options)
     plan = _checked(with_settings(plan, changes), source.plan or "")
+    unloaded: list[Text] = []
     if not dry_run:
         if "@" not in system and not any(change.startswith("version=") for change in changes):
             plan, substitution = guessed_release.available(plan, source.plan_file)
             notices += substitution
-        notices = [*notices, *_load_custom_code(plan, source.plan)]
+        unloaded = list(_load_custom_code(plan, source.plan))
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
-    return plan, [*notices, *more_notices, *_notices(plan, options.get("time_limit_s"))]
+    return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 
 def results_of(options: Options) -> Path:
@@ -301,20 +302,25 @@ def _with_custom_code(plan: plans.Plan, options: Options) -> plans.Plan:
     return plan
 
 
-def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[str]:
+def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text]:
     """Refuses a workload that cannot be loaded, and likewise a promise, unless it only comes from an earlier run."""
     try:
         if plan.workload.custom_client:
             custom.load(plan.workload.custom_client, "workload")
     except UsageError as error:
-        raise UsageError(error.message, remedy="Name another with --workload, or use --workload default.") from None
+        raise UsageError(
+            error.message,
+            remedy=Message("Name another with ", Option("workload"), ", or use ", Option("workload"), " default."),
+        ) from None
     for reference in plan.promises or ():
         try:
             custom.load(reference, "promise")
         except UsageError as error:
             if plan_file is not None and not provenance.in_run(plan_file):
                 raise
-            yield f"this run cannot be valid: {error.message}; --promise none leaves your promises out"
+            yield Message(
+                f"this run cannot be valid: {error.message}; ", Option("promises", "none"), " leaves your promises out"
+            )
 
 
 def _override(table: Table, **options: object) -> Table:
@@ -324,7 +330,7 @@ def _override(table: Table, **options: object) -> Table:
 
 def _ssh_config(path: Path | None) -> str | None:
     if path and not path.is_file():
-        raise UsageError(f"--ssh-config {path}: there is no such file (or it is a folder)")
+        raise UsageError(Message(Option("ssh_config"), f" {path}: there is no such file (or it is a folder)"))
     return str(path.resolve()) if path else None
 
 
@@ -332,7 +338,11 @@ def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) 
     repeat, kinds, heal_after_s = options.get("repeat"), options.get("kinds"), options.get("heal_after_s")
     table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), heal_after_s=heal_after_s)
     if repeat is not None and not table.schedule:
-        raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
+        raise UsageError(
+            "there is no schedule to repeat",
+            where=Option("repeat"),
+            remedy=Message("Give a run with ", Option("schedule"), "."),
+        )
     table = _override(table, repeat=repeat)
     if kinds is not None:
         return _override(
@@ -341,15 +351,15 @@ def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) 
     return _override(table, kinds=()) if table.schedule else table  # a plan's own kinds are only for drawing
 
 
-def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[str]:
+def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     """What the user may not expect of this run."""
     from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
 
     if plan.ensemble.bug:
         servers = "every server that can have it" if plan.hosts.systems else "every server"
-        yield f"the bug {plan.ensemble.bug} is planted in {servers}; --bug none leaves it out"
+        yield Message(f"the bug {plan.ensemble.bug} is planted in {servers}; ", Option("bug", "none"), " leaves it out")
     if plan.nemesis.schedule and time_limit is not None:
-        yield "--time-limit has no effect: a schedule that is given has its own length"
+        yield Message(Option("time_limit_s"), " has no effect: a schedule that is given has its own length")
     yield from (f"warning: {weakness}" for weakness in run_schedule.weaknesses(plan))
 
 
@@ -376,7 +386,15 @@ def source_plan(
     if not (plan_path or schedule or hosts):
         raise UsageError(
             "no hosts are given",
-            remedy="Give --hosts lab:5 for five throwaway hosts, --hosts n1,n2,n3 for your own, or a --plan.",
+            remedy=Message(
+                "Give ",
+                Option("hosts", "lab:5"),
+                " for five throwaway hosts, ",
+                Option("hosts", "n1,n2,n3"),
+                " for your own, or a ",
+                Option("plan"),
+                ".",
+            ),
         )
     saved_plan = None if plan_path or schedule is None else _saved_plan(schedule, needed=not hosts)
     source = plan_path or saved_plan
@@ -409,7 +427,9 @@ def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
 
 def _name(name: str | None) -> str | None:
     if name == "":  # an unset variable of a shell
-        raise UsageError("it is empty", where="--name", remedy="Give a name, or leave --name out.")
+        raise UsageError(
+            "it is empty", where=Option("name"), remedy=Message("Give a name, or leave ", Option("name"), " out.")
+        )
     if name is not None:
         folders.check_name(name)
     return name
@@ -426,7 +446,13 @@ def _saved_plan(schedule: Path, needed: bool) -> Path | None:
     if saved_plan.is_file():
         return saved_plan
     if needed:
-        raise UsageError(f"--schedule {schedule}: there is no plan beside it that says on which hosts; give --hosts")
+        raise UsageError(
+            Message(
+                Option("schedule"),
+                f" {schedule}: there is no plan beside it that says on which hosts; give ",
+                Option("hosts"),
+            )
+        )
     return None
 
 

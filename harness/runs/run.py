@@ -49,7 +49,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict
-from onethrone.harness import HarnessError, HostError, UsageError, describe_unexpected
+from onethrone.harness import HarnessError, HostError, Message, Option, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
@@ -91,7 +91,7 @@ from onethrone.nemesis.scheduler import UndoFailure
 
 LOG = logging.getLogger("onethrone.run")
 
-MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
+MAKE_ROOM = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
 
 REFUSALS: dict[type, str] = {
     UnreadableLog: "a log is not understood",

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.plan import custom, generator, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -61,28 +61,38 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         return None, ""
     schedule = written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed)
     if plan.nemesis.repeat == "times":
-        schedule = generator.by_times(schedule, plan.nemesis.schedule)
+        schedule = generator.by_times(schedule, _schedule_name(plan))
     kinds = plan.nemesis.kinds or tuple(KINDS)
     faults = tuple(fault for fault in schedule.faults if fault.kind in kinds)
     if schedule.faults and not faults:
         raise UsageError(
             f"none of its faults is of the kind {' or '.join(kinds)}",
-            where=plan.nemesis.schedule,
+            where=_schedule_name(plan),
             remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
         )
     left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
     schedule = schedule.only(faults)
     if len(copy_times(schedule.faults)) > COPIES_MAX:
         remedy = "Let some of these faults share a copy."
-        raise UsageError(f"more than {COPIES_MAX} different copy_at_s", where=plan.nemesis.schedule, remedy=remedy)
+        raise UsageError(f"more than {COPIES_MAX} different copy_at_s", where=_schedule_name(plan), remedy=remedy)
     if together := conflicts(_kinds_of(schedule)):
-        raise UsageError("\n".join(together), where=plan.nemesis.schedule, remedy="Leave one out with --kinds.")
+        raise UsageError(
+            "\n".join(together), where=_schedule_name(plan), remedy=Message("Leave one out with ", Option("kinds"), ".")
+        )
     if refused := over_limits(plan, schedule):
         raise UsageError(
-            "\n".join(f"{plan.nemesis.schedule}: {fault}: {why}" for fault, why in refused.items()),
-            remedy="Leave these faults out, or change the limits (--max-down, --never).",
+            "\n".join(f"{_schedule_name(plan)}: {fault}: {why}" for fault, why in refused.items()),
+            remedy=Message(
+                "Leave these faults out, or change the limits (", Option("max_down"), ", ", Option("never"), ")."
+            ),
         )
     return schedule, left_out
+
+
+def _schedule_name(plan: Plan) -> str:
+    """What errors call the schedule: its path, unless it was drawn or given as data."""
+    path = plan.nemesis.schedule
+    return path if path and Path(path).name != written_schedule.FILE_NAME else "schedule"
 
 
 def _known_hosts(plan: Plan) -> tuple[str, ...]:
@@ -172,7 +182,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
         raise UsageError(
-            "\n".join(f"{plan.nemesis.schedule or 'schedule'}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
+            "\n".join(f"{_schedule_name(plan)}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
         )
 
@@ -193,7 +203,7 @@ def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates:
         if (reason := KINDS[kind].why_not(of_host))
     ]
     if why:
-        raise UsageError("\n".join(why), remedy="Leave these kinds out of --kinds.")
+        raise UsageError("\n".join(why), remedy=Message("Leave these kinds out of ", Option("kinds"), "."))
 
 
 def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
@@ -206,15 +216,15 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
     try:
         drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
-        raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None
+        raise UsageError(str(error), where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")) from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     drawn = _for_system(drawn, system, next(iter(capabilities)))
     schedule, refused = _within_limits(plan, drawn)
     if drawn.faults and not schedule.faults:
         raise UsageError(
-            "no fault of the schedule keeps to the limits --max-down and --never",
-            remedy="Allow more, or give a --schedule of faults that do.",
+            Message("no fault of the schedule keeps to the limits ", Option("max_down"), " and ", Option("never")),
+            remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
         )
     return FilteredSchedule(
         schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused)
@@ -237,12 +247,15 @@ def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
 def _peer_ports(system: System, kind: str) -> list[int]:
     if ports := [port.number for port in system.profile().ports if port.peers]:
         return ports
-    raise UsageError(f"{kind}: the servers' ports are not known", remedy="Give a --schedule that names the port.")
+    raise UsageError(
+        f"{kind}: the servers' ports are not known",
+        remedy=Message("Give a ", Option("schedule"), " that names the port."),
+    )
 
 
 def _next_release(system: System, host: str, kind: str) -> str:
     if why := mixed.why_no_upgrade(system, host):
-        raise UsageError(f"{kind}: {why}", remedy="Leave this kind out of --kinds.")
+        raise UsageError(f"{kind}: {why}", remedy=Message("Leave this kind out of ", Option("kinds"), "."))
     profile = system.profile()
     version = profile.settings.get("version", "")
     versions = list(system.releases() if version and isinstance(system, Versioned) else ())
@@ -250,7 +263,13 @@ def _next_release(system: System, host: str, kind: str) -> str:
         return versions[versions.index(version) + 1]
     raise UsageError(
         f"{kind}: no release after {profile.title or profile.name} is known",
-        remedy="Start with an earlier one (--system NAME@VERSION), or give a --schedule that names the version.",
+        remedy=Message(
+            "Start with an earlier one (",
+            Option("system"),
+            " NAME@VERSION), or give a ",
+            Option("schedule"),
+            " that names the version.",
+        ),
     )
 
 

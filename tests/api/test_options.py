@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import doctest
+import pickle
 import shutil
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,8 +10,9 @@ from typing import Any, cast, get_type_hints
 
 import pytest
 
-import onethrone
+import onethrone.api
 from onethrone.errors import UsageError
+from onethrone.harness import Message, Option, as_flag
 from onethrone.harness.cli import run as command
 from onethrone.harness.plan import keywords
 from onethrone.harness.plan.file import save
@@ -36,8 +37,8 @@ def plan(**options: Any) -> Plan:
 def test_every_flag_of_a_run_has_a_documented_keyword() -> None:
     flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
     flags -= {"--dry-run", "--json", "--quiet", "--junit", "--summary"}
-    names = {keywords.in_keywords(flag).partition("=")[0] for flag in flags}
-    assert names | {"promises", "workload"} == set(get_type_hints(Options))
+    names = get_type_hints(Options)
+    assert {str(Option(name)) for name in names} == flags
     assert [name for name in names if f" {name}: " not in (Options.__doc__ or "")] == []
 
 
@@ -109,10 +110,14 @@ def test_a_wrong_option_is_refused_by_its_keyword(options: dict[str, Any], error
     assert list(Path().iterdir()) == []
 
 
-def test_commands_and_quotes_in_an_error_keep_their_flags() -> None:
-    assert doctest.testmod(keywords) == (0, 1)
-    text = "'./app --name x' isn't `onethrone run --seed 1`, and --seeds is no keyword"
-    assert keywords.in_keywords(text) == text
+def test_a_quotation_in_an_error_stays_as_it_is_also_in_a_copy() -> None:
+    line = "mydb: unknown flag --name, did you mean --set id=1 or --keep?"
+    with pytest.raises(UsageError) as raised, onethrone.api.as_library():
+        raise UsageError(line, remedy=Message("Add ", Option("keep", True), "."))
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert str(copy) == f"{line}\n  Add keep=True."
+    copy.spell(as_flag)
+    assert str(copy) == f"{line}\n  Add --keep."
 
 
 def test_a_copied_run_needs_trust_and_new_consent(capsys: pytest.CaptureFixture[str]) -> None:

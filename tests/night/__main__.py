@@ -120,7 +120,7 @@ class Trial:
         for mode in self.modes:
             if mode.refused and mode.breaks:
                 mode.breaks(self.workers[mode.name], hit)
-        argv = [*ONETHRONE, "campaign", str(self.plan()), consent.OPTION, "--results", str(self.base / "refused")]
+        argv = [*ONETHRONE, "campaign", str(self.plan()), str(consent.OPTION), "--results", str(self.base / "refused")]
         process = subprocess.run(argv, capture_output=True, text=True, timeout=600, check=False)
         self.code = process.returncode
         (self.results / "refused.txt").write_text(process.stderr)
@@ -139,7 +139,7 @@ class Trial:
 
     def execute(self) -> None:
         """Begins the campaign, breaks and repairs its workers when it is time, and compares."""
-        argv = [*ONETHRONE, "campaign", str(self.plan()), consent.OPTION, "--results", str(self.results)]
+        argv = [*ONETHRONE, "campaign", str(self.plan()), str(consent.OPTION), "--results", str(self.results)]
         started = time.monotonic()
         terminal = self.base / "terminal"
         with terminal.open("wb") as out, (self.base / "log").open("wb") as log:

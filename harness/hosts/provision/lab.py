@@ -28,7 +28,7 @@ from types import TracebackType
 from typing import IO, Any
 
 import onethrone
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import HarnessError, Message, Option, UsageError
 from onethrone.harness.common.progress import working
 from onethrone.harness.hosts.provision import container_host, lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
@@ -445,7 +445,10 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
 def _startup_error(message: str) -> Exception:
     """The error for a lab that did not start, with the remedy."""
     if message.startswith(container_host.NO_ENGINE):
-        return UsageError(message, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
+        return UsageError(
+            message,
+            remedy=Message("Install podman and crun, or use ", Option("hosts", "lab:5"), ", which needs neither."),
+        )
     if "ermission" in message or "not permitted" in message or restrictions.are_in_force():
         return restrictions.refusal(message)
     return HarnessError(f"the lab did not come up: {message}")

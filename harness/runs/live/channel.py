@@ -66,6 +66,8 @@ def encode_error(error: BaseException, context: str = "") -> Message:
     if kind is None:
         failure = harness.HarnessError(f"the controller failed: {harness.describe_unexpected(error)}")
         return encode_error(failure, context)
+    if isinstance(error, harness.UsageError | harness.HarnessError):
+        error.spell(harness.as_keyword)
     fields: Message = {name: value for name, value in vars(error).items() if isinstance(value, str | int | list | None)}
     text = "\n  ".join(filter(None, (fields.get("remedy", str(error)), context)))
     if "remedy" in fields:
@@ -77,6 +79,7 @@ def decode_error(message: Message) -> Exception:
     """The inverse of `encode_error`."""
     kind: type[Exception] = getattr(harness, message["class"])
     error = kind.__new__(kind)
+    vars(error)["texts"] = {}  # the controller has spelled its options
     error.args = tuple(message["args"])
     vars(error).update(message["fields"])
     return error

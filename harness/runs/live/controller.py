@@ -20,11 +20,11 @@ from typing import Any
 
 import msgspec
 
+from onethrone import harness
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import LOG, Progress
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.keywords import in_keywords, keywords_in_errors
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
@@ -47,9 +47,9 @@ class _ForwardedProgress(Progress):
         super().__init__(quiet=True)
         self._channel = channel
 
-    def log(self, text: str) -> None:
+    def log(self, text: harness.Text) -> None:
         super().log(text)
-        self._channel.send({"log": in_keywords(text)}, optional=True)
+        self._channel.send({"log": harness.Message(text).spelled(harness.as_keyword)}, optional=True)
 
 
 class Controller:
@@ -72,7 +72,7 @@ class Controller:
     def main(self) -> Message:
         """Do the run.  Returns the last message."""
         try:
-            with signals.handled(signals.TERMINATING, signals.interrupt), keywords_in_errors():
+            with signals.handled(signals.TERMINATING, signals.interrupt):
                 for work in (self._receive, self._send_heartbeats):
                     threading.Thread(target=work, daemon=True).start()
                 start = self._start.get()
@@ -82,8 +82,7 @@ class Controller:
             return {"error": encode_error(HarnessError(f"the cluster's controller was {error}"))}
         except Exception as error:  # noqa: BLE001 - the test's process raises it
             return {"error": encode_error(error)}
-        failure = in_keywords(outcome.failure)
-        return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
+        return {"folder": str(outcome.folder.path.absolute()), "failure": outcome.failure, "repair": outcome.repair}
 
     def _execute(self, options: Options, custom_code: Message, import_path: list[str]) -> run.RunOutcome:
         # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.
@@ -166,8 +165,7 @@ class Controller:
     def _answer(self, session: Session, request: Message) -> None:
         answer: dict[str, Any]
         try:
-            with keywords_in_errors():
-                answer = {"value": getattr(session, request["do"])(**request["arguments"])}
+            answer = {"value": getattr(session, request["do"])(**request["arguments"])}
         except Exception as error:  # noqa: BLE001 - the test's process raises it
             if not isinstance(error, UsageError | HarnessError | WaitTimeout):
                 LOG.exception("the request %r failed", request["do"])

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd.log import is_log_line
@@ -127,7 +127,7 @@ def _check_members(members: Mapping[str, Member]) -> None:
         raise UsageError(
             f"the cluster also has the member {missing[0][:16]}",
             where=WHERE,
-            remedy="Name the hosts of all members; --never HOST spares one.",
+            remedy=Message("Name the hosts of all members; ", Option("never"), " HOST spares one."),
         )
     if len(statuses) < len(members):
         raise UsageError("two hosts lead to the same member", where=WHERE, remedy="Name each host once.")

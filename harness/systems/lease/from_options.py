@@ -24,7 +24,7 @@ from typing import TypeVar
 
 import tomli_w
 
-from onethrone.harness import UsageError
+from onethrone.harness import Option, UsageError
 from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, programs
 from onethrone.harness.systems.interface import Ensemble, Node, Program
@@ -56,10 +56,10 @@ class CandidateOptions:
 def document(options: CandidateOptions, folder: Path) -> Document:
     """The file for a user whose current directory is `folder`.  Its paths are absolute.  Raises UsageError."""
     needs = Needs(folder)
-    start = _in_option("--candidate", needs.add_command, options.candidate.strip())
-    probe = _in_option("--probe", needs.add_command, options.probe)
+    start = _in_option(Option("candidate"), needs.add_command, options.candidate.strip())
+    probe = _in_option(Option("probe"), needs.add_command, options.probe)
     for path in options.uploads:
-        _in_option("--upload", needs.add_path, path)
+        _in_option(Option("upload"), needs.add_path, path)
     scripts, builds = _sorted_out(needs.paths)
     uploads = {_label(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
     links = [_link(label, name) for label, (name, _) in uploads.items()]
@@ -82,9 +82,9 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
     """The store, with the absolute path if it is a file.  Raises UsageError."""
     store = notation.with_files(options.store, lambda name: os.path.normpath(folder / name))
     if problem := file.store_problem(store):
-        raise UsageError(problem, where="--store")
+        raise UsageError(problem, where=Option("store"))
     if problem := file.count_problem(store, options.stores):
-        raise UsageError(problem, where="--stores")
+        raise UsageError(problem, where=Option("stores"))
     stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, (options.stores or 1) + 1)}))
     return store
 
@@ -113,13 +113,13 @@ def to_toml(written: Document) -> bytes:
         raise UsageError("the candidate's command and its paths must be text in UTF-8") from None
 
 
-def _in_option(option: str, add: Callable[[str], Result], text: str) -> Result:
+def _in_option(option: Option, add: Callable[[str], Result], text: str) -> Result:
     try:
         if "\0" in text:
             raise UsageError("it cannot contain a null character")
         return add(text)
     except UsageError as error:
-        raise UsageError(error.message, where=option, remedy=error.remedy) from None
+        raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
 
 
 def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
@@ -183,9 +183,9 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
             or (equals and not version)
             or any(programs.problems(Program(name, pypi=package, version=version)))
         ):
-            raise UsageError(f"needs NAME or NAME==VERSION, not {requirement!r}", where="--pypi")
+            raise UsageError(f"needs NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
         if name in entries:
-            raise UsageError(f"{name} is given twice", where="--pypi")
+            raise UsageError(f"{name} is given twice", where=Option("pypi"))
         if not entries:
             settings["version"], version = version, "{version}"
         entries[name] = {"pypi": package} | ({"version": version} if version else {})

@@ -26,7 +26,7 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, provenance
 from onethrone.harness.systems import uploads
 from onethrone.harness.systems.toml_system import sources
@@ -125,7 +125,9 @@ class Needs:
             return self._add_program(own) if own and self._is_local(own) and not word.startswith("python") else word
         path = self._resolve(word)
         if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parent.parent / "pyvenv.cfg"):
-            remedy = "Write python3 instead, and name the packages that the candidate imports with --pypi."
+            remedy = Message(
+                "Write python3 instead, and name the packages that the candidate imports with ", Option("pypi"), "."
+            )
             raise UsageError(f"{word} belongs to a virtual environment, which works only here", remedy=remedy)
         if not word.startswith("/") and not os.path.isfile(path):
             raise UsageError(f"there is no file {word}", remedy="Build it, or correct the path.")

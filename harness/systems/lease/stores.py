@@ -32,7 +32,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
@@ -151,7 +151,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
     if len(ensemble.nodes) > 1 and not table.replicated:
         raise UsageError(
             f"the store {spec.name} runs on one server only, not on {len(ensemble.nodes)}",
-            remedy="Leave out `stores` and --stores.",
+            remedy=Message("Leave out `stores` and ", Option("stores"), "."),
         )
     settings = _settings(name, spec, table.settings)
     system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True))

@@ -26,7 +26,7 @@ from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import (
     BOOT_BOUND_S,
     Ensemble,
@@ -97,7 +97,7 @@ class LeaseSystem:
             raise UsageError(
                 f"{file.name} needs {plural(count, 'host')} for its store and at least {CANDIDATES_MIN} for "
                 f"candidates, but has {plural(len(nodes), 'host')} in all",
-                remedy=f"Give more hosts, as in --hosts lab:{count + CANDIDATES}.",
+                remedy=Message("Give more hosts, as in ", Option("hosts"), f" lab:{count + CANDIDATES}."),
             )
         of_store = Ensemble({node.host: node for node in nodes[:count]}, found_names=ensemble.found_names)
         self.store = stores.create(file.store, of_store)

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
@@ -167,7 +167,7 @@ def _group(name: str, label: str, members: Iterable[Member]) -> GroupCreated:
         raise UsageError(
             f"{label[:80]} has {size} servers, and these hosts run {len(identities)} of them",
             where=WHERE,
-            remedy="Name the host of each server once; --never HOST spares one.",
+            remedy=Message("Name the host of each server once; ", Option("never"), " HOST spares one."),
         )
     leaders = {node.leader for node in nodes}
     if len(leaders) > 1 or not leaders <= identities:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.systems.reports import StateReport
@@ -81,7 +81,7 @@ def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: M
         raise UsageError(
             f"the ensemble has {', '.join(missing)}, too",
             where=WHERE,
-            remedy="Name the hosts of all servers; --never HOST spares one.",
+            remedy=Message("Name the hosts of all servers; ", Option("never"), " HOST spares one."),
         )
 
 

@@ -65,7 +65,7 @@ def test_every_command_that_hits_hosts_has_the_option(command: str, capsys: pyte
     with pytest.raises(SystemExit):
         main([command, "--help"])
     output = capsys.readouterr().out
-    assert all(option in output for option in (consent.OPTION, "--max-down", "--never"))
+    assert all(option in output for option in (str(consent.OPTION), "--max-down", "--never"))
 
 
 @pytest.mark.parametrize(("planned", "options"), [(1, "2"), (2, "1")])
