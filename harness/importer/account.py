@@ -50,10 +50,10 @@ def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], parts: Seq
         return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
     known = "" if len(formats) == 1 else f"The known systems are {join_with_and([known.name for known in formats])}. "
-    remedy = Message(
+    advice = Message(
         f"{known}For another system, write its patterns into a file, and give ", Option("system"), " FILE.toml."
     )
-    return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=remedy)
+    return UsageError(f"no line is about an election of {systems}{sample}", where=where, remedy=advice)
 
 
 def _origin(is_lacking: bool, is_given: bool) -> Literal["stated", "given", "assumed"]:

@@ -175,7 +175,7 @@ SHORT_PAUSE = {"kind": "pause", "targets": "leader", "for": "10ms"}
 def test_what_cannot_prove_anything_is_said_before_the_run(schedule: Any, warning: str) -> None:
     with ExitStack() as resources:
         _, notices = plan_of({"schedule": schedule}, resources, dry_run=True)
-    assert [bool(re.search(warning, notice)) for notice in notices] == [True] * bool(warning), notices
+    assert [bool(re.search(warning, str(notice))) for notice in notices] == [True] * bool(warning), notices
 
 
 def test_each_example_is_valid_and_has_at_most_ten_lines() -> None:

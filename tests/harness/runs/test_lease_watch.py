@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.harness import Text
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -28,8 +29,8 @@ class Lines(Progress):
         super().__init__(quiet=True)
         self.lines: list[str] = []
 
-    def log(self, message: str) -> None:
-        self.lines.append(message)
+    def log(self, message: Text) -> None:
+        self.lines.append(str(message))
 
 
 class World(Recorder):
