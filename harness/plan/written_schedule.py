@@ -66,6 +66,11 @@ def file_of(path: Path, option: str = "") -> Path:
     raise UsageError(f"{option}{path}: there is no {missing}; give a schedule's file, or the folder of a run")
 
 
+def name_of(path: Path | str) -> str:
+    """What errors call a schedule: its path, unless it has none or was given as data."""
+    return str(path) if path and Path(path).name != FILE_NAME else "schedule"
+
+
 def load(path: Path, hosts: Collection[str] = (), seed: int = 0) -> Schedule:
     """The schedule of a file, written by hand or saved by a run.  It is TOML unless its name or its start says JSON.
 

@@ -61,38 +61,40 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         return None, ""
     schedule = written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed)
     if plan.nemesis.repeat == "times":
-        schedule = generator.by_times(schedule, _schedule_name(plan))
+        schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
     kinds = plan.nemesis.kinds or tuple(KINDS)
     faults = tuple(fault for fault in schedule.faults if fault.kind in kinds)
     if schedule.faults and not faults:
         raise UsageError(
             f"none of its faults is of the kind {' or '.join(kinds)}",
-            where=_schedule_name(plan),
+            where=written_schedule.name_of(plan.nemesis.schedule),
             remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
         )
     left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
     schedule = schedule.only(faults)
     if len(copy_times(schedule.faults)) > COPIES_MAX:
         remedy = "Let some of these faults share a copy."
-        raise UsageError(f"more than {COPIES_MAX} different copy_at_s", where=_schedule_name(plan), remedy=remedy)
+        raise UsageError(
+            f"more than {COPIES_MAX} different copy_at_s",
+            where=written_schedule.name_of(plan.nemesis.schedule),
+            remedy=remedy,
+        )
     if together := conflicts(_kinds_of(schedule)):
         raise UsageError(
-            "\n".join(together), where=_schedule_name(plan), remedy=Message("Leave one out with ", Option("kinds"), ".")
+            "\n".join(together),
+            where=written_schedule.name_of(plan.nemesis.schedule),
+            remedy=Message("Leave one out with ", Option("kinds"), "."),
         )
     if refused := over_limits(plan, schedule):
         raise UsageError(
-            "\n".join(f"{_schedule_name(plan)}: {fault}: {why}" for fault, why in refused.items()),
+            "\n".join(
+                f"{written_schedule.name_of(plan.nemesis.schedule)}: {fault}: {why}" for fault, why in refused.items()
+            ),
             remedy=Message(
                 "Leave these faults out, or change the limits (", Option("max_down"), ", ", Option("never"), ")."
             ),
         )
     return schedule, left_out
-
-
-def _schedule_name(plan: Plan) -> str:
-    """What errors call the schedule: its path, unless it was drawn or given as data."""
-    path = plan.nemesis.schedule
-    return path if path and Path(path).name != written_schedule.FILE_NAME else "schedule"
 
 
 def _known_hosts(plan: Plan) -> tuple[str, ...]:
@@ -182,7 +184,10 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
         raise UsageError(
-            "\n".join(f"{_schedule_name(plan)}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
+            "\n".join(
+                f"{written_schedule.name_of(plan.nemesis.schedule)}: {wrong.fault}: {wrong.message}"
+                for wrong in mistakes
+            ),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
         )
 

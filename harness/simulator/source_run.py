@@ -104,7 +104,7 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
         remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
         raise UsageError(error.message, remedy=remedy if replayable else "") from None
     if repeat == "times":
-        schedule = by_times(schedule, str(file))
+        schedule = by_times(schedule, written_schedule.name_of(file))
     source = _read_folder(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(
@@ -114,8 +114,10 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
         )
     for mistake in schedule.missing_roles(schedule.servers, 0):
         message = f"{mistake.fault}: {mistake.message}"
-        raise UsageError(message, where=str(file), remedy="Run it on hosts, with `onethrone run --schedule`.")
-    check_events(schedule, EVENT_LINES, str(file))
+        raise UsageError(
+            message, where=written_schedule.name_of(file), remedy="Run it on hosts, with `onethrone run --schedule`."
+        )
+    check_events(schedule, EVENT_LINES, written_schedule.name_of(file))
     return msgspec.structs.replace(source, broken=broken_promises(file.with_name("results.json")) or ())
 
 
