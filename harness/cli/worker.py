@@ -36,6 +36,7 @@ def main(argv: list[str]) -> int:
         from onethrone.harness.common.terminal import escaped_streams
         from onethrone.harness.series import process
 
+        os.dup2(2, 1)  # custom promises and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
     os.nice(10)  # beside runs on hosts, whose servers keep time

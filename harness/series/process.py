@@ -10,7 +10,7 @@ The two talk through files in `folder`, which no other run may use at the same t
     plan.toml     what to run
     run.path      the run's folder, from the moment that it exists until the child exits
     out           how the run ended (`_Ending`)
-    log           the child's standard error, unless it shares the parent's
+    log           all that the child prints, unless it shares the parent's standard error
 
 The child loads the plan as `onethrone run --plan` does, and exits with the same codes.  So a custom promise or workload
 needs a name that another process can import (`harness.plan.custom`).
@@ -22,7 +22,6 @@ import contextlib
 import json
 import os
 import pickle
-import sys
 import traceback
 from pathlib import Path
 
@@ -39,7 +38,7 @@ from onethrone.harness.series.child import ChildProcess, exit_reason, json_outpu
 from onethrone.harness.series.deadlines import PhaseTimer, RunDeadlines
 from onethrone.harness.series.record import RunRecord
 
-PLAN, RUN_PATH = "plan.toml", "run.path"
+PLAN, RUN_PATH, OUT = "plan.toml", "run.path", "out"
 
 
 class _Request(msgspec.Struct):
@@ -52,7 +51,7 @@ class _Request(msgspec.Struct):
 
 
 class _Ending(msgspec.Struct, omit_defaults=True):
-    """What the child prints.  `error` and `hosts_failed` are those of any command with `--json`."""
+    """What the child saves.  `error` and `hosts_failed` are those of any command with `--json`."""
 
     record: RunRecord | None = None
     error: str = ""
@@ -108,13 +107,14 @@ class RunProcess(ChildProcess):
         return code
 
     def result(self) -> RunRecord:
-        """The record of the run, once the child has exited.
+        """The record of the run, for whose end this waits.
 
         Raises:
             Exception: Whatever `harness.runs.run.execute` raised in the child, KeyboardInterrupt included.
             HarnessError: The child died before it could report.
         """
-        ending, code = msgspec.convert(json_output(self._folder), _Ending), self.wait()
+        code = self.wait()
+        ending = msgspec.convert(json_output(self._folder, OUT), _Ending)
         if ending.record is not None:
             return ending.record
         if ending.raised:
@@ -123,15 +123,18 @@ class RunProcess(ChildProcess):
 
 
 def main(folder: Path, results: Path, request_json: str) -> int:
-    """The child: execute the run, and print how it ended.  Returns the exit code."""
+    """The child: execute the run, and save how it ended.  Returns the exit code."""
     request = msgspec.json.decode(request_json, type=_Request)
     try:
-        with contextlib.redirect_stdout(sys.stderr):  # custom promises and clients may print
-            code, ending = _execute(folder, results, request)
+        code, ending = _execute(folder, results, request)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
         ending = _raised(error)
-    print(json.dumps(msgspec.to_builtins(ending)), flush=True)
+    try:
+        files.write_atomically(folder / OUT, json.dumps(msgspec.to_builtins(ending)).encode())
+    except OSError as error:
+        notify(f"{folder}: cannot be written: {error.strerror}")
+        code = exit_codes.HARNESS_FAILED
     if request.has_log:
         for problem in filter(None, [ending.error, ending.record.repair if ending.record else ""]):
             notify(problem)

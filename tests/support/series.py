@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,9 +17,8 @@ from onethrone.harness.series.child import ChildProcess
 def run_in_this_process(monkeypatch: pytest.MonkeyPatch, execute: Callable[..., RunOutcome] | None = None) -> None:
     """Do a child's work at once, through the same files.  `execute` replaces the run itself."""
 
-    def start(child: ChildProcess, argv: list[str], folder: Path, *_: Any, **__: Any) -> None:
-        with (folder / "out").open("w") as out, contextlib.redirect_stdout(out):
-            code = process.main(Path(argv[1]), Path(argv[2]), argv[3])
+    def start(child: ChildProcess, argv: list[str], *_: Any, **__: Any) -> None:
+        code = process.main(Path(argv[1]), Path(argv[2]), argv[3])
         vars(child).update(why="", _process=SimpleNamespace(returncode=code))
 
     monkeypatch.setattr(ChildProcess, "__init__", start)

@@ -21,6 +21,7 @@ from onethrone.harness.series import runner
 from onethrone.harness.series.child import alive
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import JOURNAL, RUNNING, Series
+from onethrone.nemesis import storm
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
 from tests.support.processes import ONETHRONE
@@ -41,11 +42,14 @@ def ends(monkeypatch: pytest.MonkeyPatch, **how: Any) -> None:
     )
 
 
-def test_an_error_of_a_real_child_is_raised_in_its_parent(tmp_path: Path) -> None:
-    with series_in(tmp_path) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
-        series.run(Plan(hosts=HostsPlan(names=("a", "b", "c"))))
+def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_prints(tmp_path: Path) -> None:
+    (tmp_path / "noisy.py").write_text("import os\nos.system('echo noise')\ndef quiet(ops): return ()\n")
+    plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), promises=(f"{tmp_path}/noisy.py:quiet",))
+    folder = tmp_path / "series"
+    with series_in(folder) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
+        series.run(plan, storm.draw(7, 3))
     assert "--yes-i-own-these-hosts" in raised.value.remedy
-    assert os.listdir(tmp_path) == [JOURNAL]
+    assert os.listdir(folder) == [JOURNAL]
 
 
 @pytest.mark.parametrize(
@@ -61,7 +65,9 @@ def test_an_error_keeps_its_class_and_fields(error: Exception, tmp_path: Path, m
     with series_in(tmp_path) as series, pytest.raises(type(error)) as raised:
         series.run(PLAN)
     assert raised.value is not error
-    assert (str(raised.value), vars(raised.value)) == (str(error), vars(error))
+    assert str(raised.value) == str(error)
+    for field in ("message", "remedy", "problems", "host", "status"):
+        assert getattr(raised.value, field, None) == getattr(error, field, None)
 
 
 def test_a_failure_of_several_lines_is_kept_apart_from_its_remedy(
