@@ -10,13 +10,11 @@ when a group had to have a leader, and for how long it had none, is the checker'
 The rules:
 
 1.  A server is in the state of its last transition.  It is down from its `stopped`, or from the start of a verified
-    fault that takes it down, until it starts or reports again.  It does not go down twice in a row.
-2.  A *leadership* is the time in which one server is the established leader of one epoch.  Leaderships may overlap,
-    because a leader that is cut off takes a while to notice.
-3.  In a run with many groups, a server has a state in each group.  Starting and going down concern all of them.
-4.  Feed the ops in the order of time if you can, or else as they arrive.  The time of a server never goes back.
-5.  An op whose value does not have the checker's type changes nothing.  No op is modified.
-6.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `lease_leaderships`.
+    fault that takes it down, until it starts or reports again.
+2.  `harness.common.leaders` makes leaderships of the transitions, and says who leads.  The timeline retains them.
+3.  Feed the ops in the order of time if you can, or else as they arrive.
+4.  An op whose value does not have the checker's type changes nothing.  No op is modified.
+5.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `lease_leaderships`.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -35,9 +33,8 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -48,22 +45,20 @@ from onethrone.checker.schema import (
     Act,
     End,
     FaultOp,
-    Granted,
     GroupLabel,
     GroupOp,
     Lead,
     LeaseTerms,
     Phase,
-    Role,
     RunOp,
-    ServerPhase,
     Started,
-    State,
     Stopped,
     Want,
 )
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.common.leaders import LeaderEvent, Leaders, Leadership, LeadershipStart
 from onethrone.harness.common.lease_leaderships import LeaseLeadership, LeaseLeaderships
+from onethrone.harness.common.transitions import Transition, transition_of, typed
 
 VERSIONS_MAX = 4
 NOTES_MAX = 1000
@@ -86,86 +81,6 @@ _NO_PARAMETERS = {
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
     "trigger", "late_ms", "targets", "shape", "reason",
 }  # fmt: skip
-
-_Value = TypeVar("_Value")
-
-
-class HigherEpoch(msgspec.Struct, gc=False):
-    """The message that made a leader step down: its epoch, and the sid of its sender."""
-
-    epoch: int
-    sid: int | None = None
-
-
-class Transition(msgspec.Struct, gc=False):
-    """The state of a server from `time` on.  A field is None if the system does not report it."""
-
-    host: str
-    time: int
-    op: int
-    role: Role | Literal["starting", "down"]
-    reason: str = ""
-    """In the server's own words, or the fault that took it down."""
-    time_error: int = 0
-    group: str | None = None
-    phase: ServerPhase | None = None
-    epoch: int | None = None
-    leader: int | None = None
-    """The sid of the server that it follows; its own if it leads."""
-    established: bool = False
-    round: int | None = None
-    accepted_epoch: int | None = None
-    current_epoch: int | None = None
-    last_zxid: int | None = None
-    granted: Granted | None = None
-    vote: Any = None
-    evidence: str = ""
-    """As JSON, which takes a tenth of the memory."""
-    candidate_epoch: int | None = None
-    """The epoch in which it asks for votes."""
-    deposed_by: HigherEpoch | None = None
-    epoch_inferred: bool = False
-    ending: str = ""
-    """How the process ended, if it says so, such as `exit 1`."""
-
-    @property
-    def own_epoch(self) -> int | None:
-        """The epoch that the server itself is in: as it reports it, or else as its leadership or its vote shows."""
-        if self.accepted_epoch is not None:
-            return self.accepted_epoch
-        if self.established and not self.epoch_inferred:
-            return self.epoch
-        return None if self.granted is None else self.granted.epoch
-
-    @property
-    def is_report(self) -> bool:
-        """Whether the server reported this state, as opposed to starting or being down."""
-        return self.role not in ("starting", "down")
-
-    def follows(self, epoch: int | None) -> bool:
-        """Whether the server is a follower in broadcast and in this epoch, as far as it reports them."""
-        return self.role == "FOLLOWING" and self.phase in ("broadcast", None) and self.epoch in (epoch, None)
-
-
-class Leadership(msgspec.Struct):
-    """One server's time as the established leader of one epoch."""
-
-    host: str
-    group: str | None
-    epoch: int
-    since: int
-    op: int
-    elected: int
-    """When the server won the election, before a quorum acknowledged its epoch."""
-    votes: list[str] = []
-    epoch_acks: list[str] = []
-    """The sids in the leader's evidence."""
-    ended_by: Transition | None = None
-
-    @property
-    def until(self) -> int | None:
-        """None while it lasts."""
-        return None if self.ended_by is None else self.ended_by.time
 
 
 class InjectedFault(msgspec.Struct):
@@ -252,19 +167,6 @@ class CandidateState(NamedTuple):
     reason: str = ""
 
 
-class LeadershipStart(NamedTuple):
-    """A leader is established."""
-
-    leadership: Leadership
-
-
-class LeadershipEnd(NamedTuple):
-    """A leader stepped down, went down, or moved on to another epoch."""
-
-    leadership: Leadership
-    transition: Transition
-
-
 class Acted(NamedTuple):
     """A candidate did the leader's work."""
 
@@ -301,7 +203,7 @@ class Note(NamedTuple):
     op: int
 
 
-Event = Transition | LeadershipStart | LeadershipEnd | Acted | FaultStep | PhaseStart
+Event = LeaderEvent | Acted | FaultStep | PhaseStart
 """What an op changed."""
 
 
@@ -317,8 +219,9 @@ class Timeline:
     def __init__(self, group: str | None = None, window_ns: int | None = None) -> None:
         self.group = group
         self.run: RunOp | None = None
-        self.members: dict[str, list[str]] = {}
-        """The hosts of each group."""
+        self.leaders = Leaders()
+        """Who leads at `now`."""
+        self.members = self.leaders.members
         self.labels: dict[str, str] = {}
         """What people call some of the groups."""
         self.transitions: dict[str, list[Transition]] = {}
@@ -336,11 +239,6 @@ class Timeline:
         self._stated_version = ""
         self._logged_versions: set[str] = set()
         self._window_ns = window_ns
-        self._latest: dict[str, Transition] = {}
-        """By host, in whichever group."""
-        self._elections: defaultdict[str, dict[str | None, tuple[int, list[str]]]] = defaultdict(dict)
-        """By host and group: since when it has been LEADING, and with whose votes."""
-        self._leading: defaultdict[str, dict[str | None, Leadership]] = defaultdict(dict)
 
     @classmethod
     def of(cls, ops: Iterable[Op], group: str | None = None) -> Timeline:
@@ -380,7 +278,7 @@ class Timeline:
     def voters(self) -> list[str]:
         """The hosts that vote in the timeline's group."""
         voters = self.run.voters if self.run else []
-        return voters if self.group is None else self.members.get(self.group, voters)
+        return voters if self.group is None else [*self.members.get(self.group, voters)]
 
     @property
     def shutdown(self) -> int:
@@ -461,24 +359,24 @@ class Timeline:
 
     def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
         if op.f == "run" and self.run is None:
-            self.run = _typed(fields, RunOp)
+            self.run = typed(fields, RunOp)
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
             self.lease_leaderships = LeaseLeaderships(self.run.lease) if self.run.lease else self.lease_leaderships
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
         elif op.f == "group":
-            group = _typed(fields, GroupOp)
+            group = typed(fields, GroupOp)
             self.members[group.group] = group.members
         elif op.f == "label":
-            label = _typed(fields, GroupLabel)
+            label = typed(fields, GroupLabel)
             self.labels[label.group] = label.label
         elif (text := note_text(op)) is not None and len(self.notes) < NOTES_MAX:
             self.notes.append(Note(op.time, text, op.index))
         elif op.f == "end":
-            self.end = _typed(fields, End)
+            self.end = typed(fields, End)
         elif op.f == "phase":
             details = {name: value for name, value in fields.items() if name != "phase"}
-            self.phases.append(PhaseStart(_typed(fields, Phase).phase, op.time, details))
+            self.phases.append(PhaseStart(typed(fields, Phase).phase, op.time, details))
             return [self.phases[-1]]
         return []
 
@@ -487,68 +385,31 @@ class Timeline:
     def _feed_server(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
         if "version" in fields and op.f in ("started", "state") and len(self._logged_versions) < VERSIONS_MAX:
             self._logged_versions |= {_version(fields)} - {""}
-        if op.f == "state":
-            evidence = fields.get("evidence")
-            return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
         if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
             return acted
         if op.f == "recovered" and host in self.candidates:
             self.lease_leaderships.resume(host, op.time)
-        if op.f == "started":
-            return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
-        if op.f == "stopped":
-            stopped = _typed(fields, Stopped)
-            ending = " ".join(str(part) for part in (stopped.how, stopped.code) if part is not None)
-            reason, error_ns = f"stopped {ending}".strip(), op.time_error or 0
-            return self._enter(Transition(host, op.time, op.index, "down", reason, error_ns, ending=ending), {})
-        return []
+        transition = transition_of(op)
+        return self._enter(transition) if transition else []
 
     def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
-        typed = msgspec.structs.replace(op, value=_typed(fields, _CANDIDATE_OPS[op.f]))
-        self.lease_leaderships.add(typed, fields.get("last") is True)
+        checked = msgspec.structs.replace(op, value=typed(fields, _CANDIDATE_OPS[op.f]))
+        self.lease_leaderships.add(checked, fields.get("last") is True)
         return [Acted(host)] if op.f == "act" else []
 
-    def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
-        host, previous = transition.host, self._latest.get(transition.host)
-        if previous is not None:
-            if transition.role == previous.role == "down":
-                return []
-            # The conversion from a host's clock jitters within its error.
-            transition.time = max(transition.time, previous.time)
-        self._latest[host] = transition
+    def _enter(self, transition: Transition) -> list[Event]:
+        host, events = transition.host, self.leaders.feed(transition)
+        if not events:
+            return []
         if transition.role == "down" and host in self.candidates:
             self.lease_leaderships.stop(host)
         if self.group is None:
             self.group = transition.group
         if transition.group in (None, self.group):
             self.transitions.setdefault(host, []).append(transition)
-        events: list[Event] = [transition]
-        for group in [transition.group] if transition.is_report else list(self._elections[host]):
-            events += self._update_leadership(transition, group, evidence)
+        self.leaderships += [event.leadership for event in events if isinstance(event, LeadershipStart)]
         self._forget()
-        return events
-
-    def _update_leadership(self, transition: Transition, group: str | None, evidence: dict[str, Any]) -> list[Event]:
-        host, epoch = transition.host, transition.epoch
-        leading, elections = self._leading[host], self._elections[host]
-        events: list[Event] = []
-        if group in leading and not (transition.established and epoch == leading[group].epoch):
-            leading[group].ended_by = transition
-            events.append(LeadershipEnd(leading.pop(group), transition))
-        if transition.role != "LEADING":
-            elections.pop(group, None)
-            return events
-        elected, votes = elections.setdefault(group, (transition.time, _sids(evidence.get("votes"))))
-        if not transition.established or epoch is None:
-            return events
-        if group not in leading:
-            votes = votes or _sids(evidence.get("votes"))
-            leading[group] = Leadership(host, group, epoch, transition.time, transition.op, elected, votes)
-            self.leaderships.append(leading[group])
-            events.append(LeadershipStart(leading[group]))
-        leadership = leading[group]
-        leadership.epoch_acks = leadership.epoch_acks or _sids(evidence.get("epoch_acks"))
-        return events
+        return [*events]
 
     def _forget(self) -> None:
         if self._window_ns is None:
@@ -563,7 +424,7 @@ class Timeline:
     # ---- faults --------------------------------------------------------------------------------------------------
 
     def _feed_nemesis(self, op: Op, fields: dict[str, Any]) -> list[Event]:
-        value = _typed(fields, FaultOp)
+        value = typed(fields, FaultOp)
         self._forget()
         if value.fault not in self.faults:
             self.faults[value.fault] = InjectedFault(value.fault, op.f, op.index)
@@ -586,15 +447,9 @@ class Timeline:
             fault.in_doubt = op.type == "info" and value.step != "arm"
         if (value.step, op.type, fault.outcome) == ("start", "ok", "verified"):
             for host in fault.takes_down:
-                if host in self._latest:
-                    events += self._enter(Transition(host, op.time, fault.op, "down", f"{op.f} ({fault.id})"), {})
+                if host in self.leaders.latest:
+                    events += self._enter(Transition(host, op.time, fault.op, "down", f"{op.f} ({fault.id})"))
         return events
-
-
-def shared_epochs(leaderships: Iterable[Leadership]) -> set[int]:
-    """The epochs in which more than one server was established.  The leaderships are those of one group."""
-    first: dict[int, str] = {}
-    return {span.epoch for span in leaderships if first.setdefault(span.epoch, span.host) != span.host}
 
 
 def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> list[CandidateState]:
@@ -610,53 +465,6 @@ def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> l
             states.append(top._replace(time=time))
         shown = top
     return states
-
-
-def _typed(fields: dict[str, Any], kind: type[_Value]) -> _Value:
-    """An op's value as the checker's type; a null field is absent.  Raises msgspec.ValidationError."""
-    return msgspec.convert({name: value for name, value in fields.items() if value is not None}, kind)
-
-
-def _reported(host: str, op: Op, fields: dict[str, Any]) -> Transition:
-    state, evidence = _typed(fields | {"evidence": None}, State), fields.get("evidence")
-    return Transition(
-        host,
-        op.time,
-        op.index,
-        state.role,
-        reason=str(fields.get("reason") or ""),
-        time_error=op.time_error or 0,
-        group=state.group,
-        phase=state.phase,
-        epoch=state.epoch,
-        leader=state.leader,
-        established=state.is_established,
-        round=state.round,
-        accepted_epoch=state.accepted_epoch,
-        current_epoch=state.current_epoch,
-        last_zxid=state.last_zxid,
-        granted=state.granted,
-        vote=fields.get("vote"),
-        evidence=msgspec.json.encode(evidence).decode() if evidence else "",
-        candidate_epoch=_candidate_epoch(state, fields.get("candidate_epoch")),
-        deposed_by=_higher_epoch(fields.get("deposed_by")),
-        epoch_inferred=bool(state.epoch_inferred),
-    )
-
-
-def _candidate_epoch(state: State, stated: object) -> int | None:
-    """As stated, or else by its vote for itself.  In a system with phases, only a leader grants itself an epoch."""
-    if type(stated) is int:
-        return stated
-    campaigns = state.role == "LOOKING" and state.phase is None
-    return state.granted.epoch if campaigns and state.granted and state.granted.to == state.sid else None
-
-
-def _higher_epoch(stated: object) -> HigherEpoch | None:
-    try:
-        return None if stated is None else msgspec.convert(stated, HigherEpoch)
-    except msgspec.ValidationError:
-        return None  # the checkers do not validate it, so the rest of the report counts
 
 
 def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> None:
@@ -710,10 +518,3 @@ def _version(fields: Mapping[str, Any]) -> str:
 
 def _strings(value: object) -> list[str]:
     return [str(member) for member in value] if isinstance(value, list) else []
-
-
-def _sids(evidence: object) -> list[str]:
-    """The members of a list or the keys of an object, in the order of numbers."""
-    if not isinstance(evidence, list | dict):
-        return []
-    return sorted((str(sid) for sid in evidence), key=lambda sid: (len(sid), sid))

@@ -37,7 +37,8 @@ from onethrone.checker.history.custom import note_text
 from onethrone.checker.results import Violation
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.lease_leaderships import ActingSpan, LeaseLeadership
-from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline, Transition
+from onethrone.harness.common.timeline import FaultStep, PhaseStart, Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.replay.messages import Message
 
 RUN, SERVERS, FAULTS, MESSAGES, CLIENTS = 1, 2, 3, 4, 5

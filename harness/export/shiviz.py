@@ -26,7 +26,8 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import Timeline, Transition
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.replay.messages import Message
 from onethrone.harness.report.formatting import visible
 

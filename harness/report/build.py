@@ -331,7 +331,7 @@ def _leader_metrics(timeline: Timeline, outages: Sequence[tuple[int, int]], verd
     of_all_ns = round(verdict.longest.leaderless_s * 1e9)
     is_elsewhere = bool(verdict.groups) and of_all_ns > longest_ns + 1_000_000  # the verdict rounds to milliseconds
     return {
-        "epochs": len({leadership.epoch for leadership in timeline.leaderships_of(timeline.group)}),
+        "leaderships": len(timeline.leaderships_of(timeline.group)),
         "leaderless_ns": sum(until - since for since, until in outages),
         "longest_wait_ns": round((verdict.longest.wait_s or 0) * 1e9),
         "longest_ns": longest_ns,

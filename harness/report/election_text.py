@@ -10,8 +10,10 @@ from collections.abc import Sequence
 from itertools import islice
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
-from onethrone.harness.report.changes.losses import NO_EPOCH, Loss
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.common.transitions import Transition
+from onethrone.harness.report.changes.losses import Loss
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
@@ -40,7 +42,7 @@ _EXPLAINS = re.compile(
 
 def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
     """Such as `the leader of term 3`."""
-    return f"the {words.leader}" + ("" if leadership.epoch == NO_EPOCH else f" of {words.epoch} {leadership.epoch}")
+    return f"the {words.leader}" + ("" if leadership.epoch is None else f" of {words.epoch} {leadership.epoch}")
 
 
 def describe_loss(loss: Loss, words: Vocabulary, in_story: bool = False) -> str:

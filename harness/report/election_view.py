@@ -19,7 +19,8 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import RunOp
 from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.common.leaders import shared_epochs
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import Election, elections_of
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import (

@@ -19,7 +19,8 @@ import msgspec
 from onethrone.checker.history import Op, read
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.timeline import Leadership, Timeline
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.formatting import as_dict, format_value, visible
 
 GROUPS_MAX = 200

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from onethrone.harness.common.timeline import CandidateState, Timeline, Transition
+from onethrone.harness.common.timeline import CandidateState, Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.columns import StringTable, column
 from onethrone.harness.report.formatting import US, compact
 
@@ -88,7 +89,7 @@ def _encode_candidate(state: CandidateState) -> int:
 def _encode(state: Transition) -> int:
     if state.phase is None and state.role in ("down", "starting", "LOOKING"):
         return _ROLES[state.role]
-    return _ROLES[state.role] + _PHASES[state.phase] + ESTABLISHED * state.established
+    return _ROLES[state.role] + _PHASES[state.phase] + (ESTABLISHED if state.established else 0)
 
 
 def _vote(vote: Any) -> str:

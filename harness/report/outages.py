@@ -15,7 +15,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
-from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.formatting import as_dict
 

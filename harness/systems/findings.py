@@ -20,7 +20,8 @@ from typing import NamedTuple
 
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
 
 LONG_PARTITION_NS = 10 * 10**9
 """After this long without an answer, TCP's next retry may be as far away again."""

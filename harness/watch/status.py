@@ -4,7 +4,7 @@
 (`harness.common.timeline`), and judges nothing.  The rules:
 
 1.  The first op names the servers.  A malformed op changes nothing: a live view does not fail.
-2.  The leader is the server whose last report says that it is established; of several, the one with the highest epoch.
+2.  `harness.common.leaders` says who leads.
 3.  Whatever is older than `WINDOW_NS` is forgotten, except for counts: a night takes no more memory than a minute.
 4.  In a run with many groups, the status is that of the first group that a server reports on.
 5.  In a run with a lease, the leader is the store's.  A candidate that acts is "leading"; its epoch is its token.
@@ -27,6 +27,7 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.leaders import Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
 from onethrone.harness.common.timeline import (
     Acted,
@@ -34,12 +35,10 @@ from onethrone.harness.common.timeline import (
     Event,
     FaultStep,
     InjectedFault,
-    LeadershipEnd,
-    LeadershipStart,
     PhaseStart,
     Timeline,
-    Transition,
 )
+from onethrone.harness.common.transitions import Transition
 
 WINDOW_NS = 90 * 1_000_000_000
 """How far back the status remembers states and faults."""
@@ -230,9 +229,7 @@ class RunStatus:
 
     @property
     def leader(self) -> str | None:
-        leaderships = self.timeline.leaderships_of(self.timeline.group)
-        leaders = [(leadership.epoch, leadership.host) for leadership in leaderships if leadership.until is None]
-        return max(leaders)[1] if leaders else None
+        return self.timeline.leaders.leader(self.timeline.group)
 
     @property
     def faults(self) -> dict[str, FaultStatus]:
@@ -292,16 +289,10 @@ class RunStatus:
             case Acted(host):
                 self.timeline.lease_leaderships.forget(self.now - WINDOW_NS)
                 self._record_act(op, self.timeline.lease_leaderships.of(host)[-1])
-            case LeadershipStart(leadership) if self.timeline.lease:
-                news = (
-                    f"leads the store in {self.words.epoch} {leadership.epoch}"
-                    if len(self.timeline.voters) > 1
-                    else "serves as the store"
-                )
-                self._log(op, "server", f"{leadership.host} {news}")
-            case LeadershipStart(leadership) if leadership.group == self.timeline.group:
-                self.epochs.add(leadership.epoch)
-                self._log(op, "leader", f"{leadership.host} leads {self.words.epoch} {leadership.epoch}")
+            case Transition(established=True, epoch=int(epoch), group=self.timeline.group):
+                self.epochs.add(epoch)
+            case LeadershipStart(leadership) if self.timeline.lease or leadership.group == self.timeline.group:
+                self._record_leader(op, leadership)
             case LeadershipEnd(leadership, state) if leadership.group == self.timeline.group:
                 if state.is_report and not state.established:
                     self._log(
@@ -309,6 +300,15 @@ class RunStatus:
                     )
             case FaultStep():
                 self._record_fault(op, event)
+
+    def _record_leader(self, op: Op, leadership: Leadership) -> None:
+        epoch = "" if leadership.epoch is None else f" {self.words.epoch} {leadership.epoch}"
+        if not self.timeline.lease:
+            self._log(op, "leader", f"{leadership.host} leads{epoch}")
+        elif len(self.timeline.voters) > 1:
+            self._log(op, "server", f"{leadership.host} leads the store{epoch and ' in' + epoch}")
+        else:
+            self._log(op, "server", f"{leadership.host} serves as the store")
 
     def _record_act(self, op: Op, leadership: LeaseLeadership) -> None:
         """Acts are folded, so an overlap shows only with the old holder's next op."""

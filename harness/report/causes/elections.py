@@ -11,7 +11,7 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import Granted
-from onethrone.harness.common.timeline import Leadership
+from onethrone.harness.common.leaders import Leadership
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
     StoryLine,

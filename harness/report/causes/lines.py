@@ -6,7 +6,9 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.schema import Granted
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Transition
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Regression
 from onethrone.harness.report.election_text import describe_leadership
 from onethrone.harness.report.fault_index import is_graceful

@@ -27,8 +27,10 @@ from onethrone.checker.history import Op, ordered
 from onethrone.checker.promises.votes import granted_twice, may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
-from onethrone.harness.report.changes.losses import NO_EPOCH, LossFinder, group_leaderships
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
+from onethrone.harness.report.changes.losses import LossFinder
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.outages import Stretches
 
@@ -181,7 +183,7 @@ class Group:
         """The run's timeline, with the transitions of this group."""
         self.timeline.group, self.timeline.transitions = name, self.states
         self.voters = self.timeline.voters
-        self.leaderships = group_leaderships(self.timeline)
+        self.leaderships = self.timeline.leaderships_of(self.timeline.group)
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
@@ -319,8 +321,9 @@ class Group:
     def _cause_of_loss(self, departure: Departure) -> Hit | None:
         """The fault that `losses` blames for the end of a leadership, or of an attempt to lead."""
         before, after = departure
-        epoch = NO_EPOCH if before.epoch is None else before.epoch
-        leadership = Leadership(before.host, before.group, epoch, before.time, before.op, before.time, ended_by=after)
+        leadership = Leadership(
+            before.host, before.group, before.epoch, before.time, before.op, before.time, ended_by=after
+        )
         loss = LossFinder(self.timeline, self.record.faults).loss(leadership, after.time, after.time, after)
         if loss.is_suspect and not settled(before) and (lost := self._lost_supporter(departure)):
             return lost

@@ -11,7 +11,8 @@ from collections import Counter
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
-from onethrone.harness.common.timeline import InjectedFault, Transition
+from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
     StoryLine,

@@ -19,7 +19,8 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
-from onethrone.harness.common.timeline import Leadership, Transition
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
     StoryLine,
@@ -31,7 +32,6 @@ from onethrone.harness.report.causes.lines import (
     regression_lines,
 )
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Regression, settled
-from onethrone.harness.report.changes.losses import NO_EPOCH
 
 ELECTIONS_MAX = 200
 """Maximum number of elections after a write in which its loss is looked for."""
@@ -96,7 +96,7 @@ def _commit_line(group: Group, write: _Write, value: object, lost: int) -> Story
         return StoryLine(op.time, text, op.index, op.server)
     if leadership is None:
         return StoryLine(op.time, f"{subject} is acknowledged", op.index, op.server)
-    epoch = "" if leadership.epoch == NO_EPOCH else f" {group.words.epoch} {leadership.epoch}"
+    epoch = "" if leadership.epoch is None else f" {group.words.epoch} {leadership.epoch}"
     text = f"{subject} is acknowledged while {leadership.host} leads{epoch}"
     return StoryLine(op.time, text, op.index, leadership.host)
 
@@ -229,7 +229,8 @@ def _early_epoch(group: Group, write: _Write, winner: Leadership) -> Transition 
     known = group.state_at(winner.host, winner.elected)
     if known is None or known.current_epoch is None or write.leadership is None:
         return None
-    if known.current_epoch < write.leadership.epoch or (departure and departure.before.epoch == known.current_epoch):
+    epoch = write.leadership.epoch or 0
+    if known.current_epoch < epoch or (departure and departure.before.epoch == known.current_epoch):
         return None
     states = group.between(winner.host, departure.after.time if departure else 0, winner.elected - 1)
     return next((state for state in states if state.current_epoch == known.current_epoch), None)

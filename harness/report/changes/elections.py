@@ -18,8 +18,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from onethrone.checker.time_account import TimeAccount
-from onethrone.harness.common.timeline import Leadership, Timeline, Transition
-from onethrone.harness.report.changes.losses import NO_EPOCH, Loss, LossFinder, group_leaderships
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.common.transitions import Transition
+from onethrone.harness.report.changes.losses import Loss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex
 
@@ -70,7 +72,9 @@ def elections_of(timeline: Timeline, account: TimeAccount) -> list[Election]:
         account: That group's closed account of time, with `record` set.
     """
     group = _Group(timeline, account)
-    leaderships = [leadership for leadership in group_leaderships(timeline) if leadership.since < group.shutdown]
+    leaderships = [
+        leadership for leadership in timeline.leaderships_of(timeline.group) if leadership.since < group.shutdown
+    ]
     pairs = pairwise([None, *leaderships, None])
     return [election for old, new in pairs if (election := group.election(old, new))]
 
@@ -106,7 +110,7 @@ class _Group:
             until=max(since, until),
             old_leader=old.host if old else None,
             new_leader=new.host if new else None,
-            epoch=new.epoch if new and new.epoch != NO_EPOCH else None,
+            epoch=new.epoch if new else None,
             new_op=new.op if new else None,
             group=self._timeline.group,
             cause=loss.cause if loss else "start",

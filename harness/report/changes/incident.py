@@ -32,7 +32,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from onethrone.checker.history import Op, ordered, read
-from onethrone.harness.common.timeline import Timeline, Transition
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.incident_causes import SAME_TIME_NS, GapReports, Signs
 from onethrone.harness.report.changes.incident_file import Flapping, Gap, Incident, Leader
 from onethrone.harness.systems.log_timestamps import SECOND_NS

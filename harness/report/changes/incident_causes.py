@@ -30,7 +30,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from onethrone.checker.history import Op
-from onethrone.harness.common.timeline import Transition
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.incident_file import Clue, Gap, Leader, SymptomCount
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict, truncate

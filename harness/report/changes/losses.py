@@ -17,18 +17,16 @@ the end of a run is no loss.  Nothing here changes a verdict.  All times are nan
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import groupby, takewhile
+from itertools import takewhile
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from onethrone.checker.schema import EnsembleSettings, RunOp
-from onethrone.harness.common.timeline import InjectedFault, Leadership, Timeline, Transition
+from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 
-NO_EPOCH = -1
-"""The epoch of a leadership in a system that reports none."""
 SAME_TIME_NS = 10_000_000
 """A fault that is requested this soon after a loss may still have caused it."""
 SUSPECT_TIMEOUTS = 2
@@ -61,30 +59,6 @@ class Loss(NamedTuple):
         return self.cause in ("crashed", "deposed", "abandoned", "resigned", "unknown")
 
 
-def group_leaderships(timeline: Timeline) -> list[Leadership]:
-    """Including those without an epoch.  A leadership that only a failed poll has interrupted counts once."""
-    leaderships: list[Leadership] = []
-    for leadership in timeline.leaderships_of(timeline.group) or _without_epochs(timeline):
-        last = leaderships[-1] if leaderships else None
-        same = last is not None and (last.host, last.epoch) == (leadership.host, leadership.epoch)
-        if last and same and last.ended_by and last.ended_by.role == "LEADING":
-            leaderships[-1] = replace(last, ended_by=leadership.ended_by)
-        else:
-            leaderships.append(leadership)
-    return leaderships
-
-
-def _without_epochs(timeline: Timeline) -> list[Leadership]:
-    leaderships = []
-    for host, transitions in timeline.transitions.items():
-        changes = [next(same) for _, same in groupby(transitions, key=lambda state: state.role)]
-        for state, after in zip(changes, [*changes[1:], None], strict=False):
-            if state.role == "LEADING" and state.phase in (None, "broadcast"):
-                since = state.time
-                leaderships.append(Leadership(host, state.group, NO_EPOCH, since, state.op, since, ended_by=after))
-    return sorted(leaderships, key=lambda leadership: leadership.since)
-
-
 class _Challenge(NamedTuple):
     """A server had stopped following the leader at `since`, and had got as far as this epoch."""
 
@@ -109,7 +83,7 @@ class LossFinder:
         """Whether a server in this state is the leader, or follows it as far as it reports."""
         if state is None or state.role != ("LEADING" if state.host == leadership.host else "FOLLOWING"):
             return False
-        same_epoch = state.epoch in (None, leadership.epoch) or leadership.epoch == NO_EPOCH
+        same_epoch = state.epoch in (None, leadership.epoch) or leadership.epoch is None
         return same_epoch and state.leader in (None, self._run.sid(leadership.host))
 
     def first_to_give_up(self, leadership: Leadership, since: int, until: int) -> Transition | None:
@@ -218,7 +192,8 @@ class LossFinder:
         backward = reversed(self._timeline.between(host, leadership.since, end))
         apart = list(takewhile(lambda state: not self._supports(state, leadership), backward))[::-1]
         claims = [(state.time, _claimed_epoch(state)) for state in apart]
-        higher = [(at, epoch) for at, epoch in claims if epoch is not None and epoch > leadership.epoch]
+        led = -1 if leadership.epoch is None else leadership.epoch
+        higher = [(at, epoch) for at, epoch in claims if epoch is not None and epoch > led]
         if higher:
             return _Challenge(apart[0].time, host, max((e for at, e in higher if at <= time), default=higher[0][1]))
         # Without phases, a server that has no leader usually campaigns, whether it reports that or not.

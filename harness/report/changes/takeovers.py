@@ -27,7 +27,8 @@ from typing import Literal, NamedTuple
 
 from onethrone.checker.results import Violation
 from onethrone.harness.common.lease_leaderships import LeaseLeadership
-from onethrone.harness.common.timeline import InjectedFault, Timeline, Transition
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 from onethrone.nemesis.faults import is_refusal

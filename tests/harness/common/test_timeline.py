@@ -6,7 +6,8 @@ from copy import deepcopy
 from typing import Any
 
 from onethrone.checker.history import Op, OpType
-from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.common.leaders import shared_epochs
+from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.fault_index import FaultIndex
 
 KILL = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"down": ["n1"]}]}
