@@ -1,19 +1,19 @@
 """Which candidates for a lease act now.  It aims faults and ends waits; no verdict is made from it.
 
-The model.  A candidate never says that it has stopped, so it *acts* while its acts keep coming.  A *streak* is such a
-series of acts.  The rules:
+The model.  A candidate never says that it has stopped, so it *acts* while its acts keep coming, and such a series of
+acts is taken for its leadership.  The history folds acts, so it shows the end of one too late for this.  The rules:
 
-1.  A streak ends with the process, or with a silence of a second, or of three times the candidate's own pace if that is
-    longer.  Until the pace is known, it is a third of the lease.
-2.  The candidate whose streak began last is taken for the holder.  One that lost the lease may act for ever beside it.
-3.  A candidate that resumes from a pause while a rival acts has won nothing.  It goes on with its old streak.
+1.  A leadership ends with the process, or with a silence of a second, or of three times the candidate's own pace if
+    that is longer.  Until the pace is known, it is a third of the lease.
+2.  The candidate whose leadership began last is taken for the holder.  One that lost the lease may act on beside it.
+3.  A candidate that resumes from a pause while a rival acts has won nothing.  It goes on with its old leadership.
 
 Example: n2 is cut off and goes on, and n3 takes over.
 
     >>> acting = ActingCandidates(lease_s=3.0)
     >>> acting.saw_act("n2", 0), acting.saw_act("n3", 10**9), acting.saw_act("n2", 2 * 10**9)
     (['n2 acts'], ['n3 acts'], ['n2 and n3 both act'])
-    >>> [streak.host for streak in acting.streaks(2 * 10**9)]
+    >>> [leadership.host for leadership in acting.leaderships(2 * 10**9)]
     ['n3', 'n2']
 """
 
@@ -34,8 +34,8 @@ LAG_NS = 300_000_000
 """Nanoseconds by which the lines of one host may overtake those of another."""
 
 
-class Streak(NamedTuple):
-    """The run times, in ns, at which the first and the latest act of a streak arrived."""
+class OngoingLeadership(NamedTuple):
+    """The run times, in ns, at which the first and the latest act of a leadership arrived."""
 
     host: str
     since_ns: int
@@ -54,21 +54,21 @@ class ActingCandidates:
 
     def __init__(self, lease_s: float) -> None:
         self._lease_ns = round(lease_s * 1e9)
-        self._streaks: dict[str, Streak] = {}
-        """The latest streak of each process that has acted."""
+        self._leaderships: dict[str, OngoingLeadership] = {}
+        """The latest leadership of each process that has acted."""
         self._gaps_ns: dict[str, deque[int]] = {}
         self._paused: set[str] = set()
         """The candidates that were paused since their last silence."""
         self._together: set[tuple[str, int]] = set()
-        """The host and the beginning of the streaks that were last announced together."""
+        """The host and the beginning of the leaderships that were last announced together."""
         self._waiting_since_ns: dict[str, int] = {}
         self.acted: dict[str, int] = {}
-        """When the latest streak of each candidate began, whether or not its process still runs."""
+        """When the latest leadership of each candidate began, whether or not its process still runs."""
         self.last_act_ns = 0
 
     def saw_act(self, host: str, now_ns: int) -> list[str]:
         """Takes note of a batch of acts.  Returns what is new, as lines of progress."""
-        before, acting = self._streaks.get(host), [streak.host for streak in self.streaks(now_ns)]
+        before, acting = self._leaderships.get(host), [leadership.host for leadership in self.leaderships(now_ns)]
         resumes = before is not None and (host in acting or (host in self._paused and bool(acting)))
         if host not in acting:
             self._paused.discard(host)
@@ -77,27 +77,27 @@ class ActingCandidates:
         elif before is not None and before.since_ns == before.last_ns:  # it may be slower than was assumed
             self._gaps_ns[host] = deque([now_ns - before.last_ns], maxlen=GAPS_KEPT)
         since_ns = self.acted[host] = before.since_ns if before is not None and resumes else now_ns
-        self._streaks[host] = Streak(host, since_ns, now_ns, self._pace_ns(host))
+        self._leaderships[host] = OngoingLeadership(host, since_ns, now_ns, self._pace_ns(host))
         self.last_act_ns = self._waiting_since_ns[host] = now_ns
         return ([] if resumes else [f"{host} acts"]) + self._news_of_overlap(now_ns)
 
     def saw_wait(self, host: str, now_ns: int) -> None:
-        """Ends the streak of a candidate that has started, stopped, or begun to compete or to lead again."""
-        self._streaks.pop(host, None)
+        """Ends the leadership of a candidate that has started, stopped, or begun to compete or to lead again."""
+        self._leaderships.pop(host, None)
         self._paused.discard(host)
         self._waiting_since_ns[host] = now_ns
 
     def saw_pause(self, hosts: Iterable[str]) -> None:
         self._paused.update(hosts)
 
-    def streaks(self, now_ns: int) -> list[Streak]:
-        """The streaks that go on, first the one that began last."""
-        alive = [one for one in self._streaks.values() if now_ns - one.last_ns <= one.silence_ns]
-        return sorted(alive, key=lambda streak: -streak.since_ns)
+    def leaderships(self, now_ns: int) -> list[OngoingLeadership]:
+        """The leaderships that go on, first the one that began last."""
+        alive = [one for one in self._leaderships.values() if now_ns - one.last_ns <= one.silence_ns]
+        return sorted(alive, key=lambda leadership: -leadership.since_ns)
 
     def waiting(self, hosts: Iterable[str], now_ns: int) -> list[str]:
         """Those of these candidates that do not act, first the one that has waited the longest."""
-        acting = {streak.host for streak in self.streaks(now_ns)}
+        acting = {leadership.host for leadership in self.leaderships(now_ns)}
         idle = [host for host in hosts if host not in acting]
         return sorted(idle, key=lambda host: self._waiting_since_ns.get(host, 0))
 
@@ -106,7 +106,7 @@ class ActingCandidates:
         return statistics.median_high(gaps_ns) if gaps_ns else self._lease_ns // SILENCE_PACES
 
     def _news_of_overlap(self, now_ns: int) -> list[str]:
-        newest, *older = self.streaks(now_ns)
+        newest, *older = self.leaderships(now_ns)
         together = {newest[:2], *(one[:2] for one in older if one.last_ns > newest.since_ns + LAG_NS)}
         if len(together) > 1 and not together <= self._together:
             self._together = together

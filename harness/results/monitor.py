@@ -1,11 +1,8 @@
 """The cluster monitor: records what hosts report, and keeps the nemesis's view of the cluster up to date.
 
 The model.  Each report is written to the history as it arrives, with its time mapped to the controller's clock.  The
-monitor also remembers each server's last state, since a fault aimed at "the leader" has to know who that is *now*.
-
-The rule for who leads: of the servers whose last line says that they lead an established epoch, the one of the highest
-epoch.  A server that is down leads nothing.  Where a run has many groups, it is the server that leads most of them; of
-several, the one that leads the newest group.
+monitor also feeds it to `harness.common.leaders`, since a fault aimed at "the leader" has to know who that is *now*.
+It adds a lock, and what the controller knows of processes, pauses and lost hosts.
 
 Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
 act is in `harness.results.acting`.
@@ -18,22 +15,24 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any, TypeVar
 
 import msgspec
 
-from onethrone.checker.intervals import may_follow
+from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.common import signals
+from onethrone.harness.common.leaders import Leaders, Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.results.acting import ActingCandidates, Streak
+from onethrone.harness.common.transitions import Transition, transition_of
+from onethrone.harness.results.acting import ActingCandidates, OngoingLeadership
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.recorder import Recorder
 from onethrone.nemesis.targets import ClusterView
 
-_REMEMBERED_LEADERS = 16
+_Answer = TypeVar("_Answer")
 
 
 class ClusterMonitor:
@@ -63,19 +62,14 @@ class ClusterMonitor:
         self._changed = threading.Condition(self._lock)
         self._waiting = 0
         """Number of threads that wait for a change."""
-        self._groups: dict[str | None, Sequence[str]] = {}
-        """The members of each group; none in a run with one group, which has no name."""
+        self._leaders = Leaders()
         self.labels: dict[str, str] = {}
-        self._states: dict[str, dict[str | None, dict[str, Any]]] = {}
-        """By server, the last report on each group."""
         self._exits: dict[str, dict[str, Any]] = {}
         self.stops: Counter[str] = Counter()
         """How often the process on each host has ended."""
         self._up: set[str] = set()
         self._by_age = dict.fromkeys(self._servers)
         """First the one that was started or stopped the longest ago."""
-        self._past_leaders: list[str] = []
-        self._elected: str | None = None
         self._epochs: set[tuple[str | None, int]] = set()
         self._lost: set[str] = set()
         self.faults_in_force = False
@@ -94,11 +88,11 @@ class ClusterMonitor:
             host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
         )
         with self._lock:
-            if f == "state" and isinstance(value, dict):
-                self._update_state(host, value)
-            elif f in ("started", "stopped"):
+            is_late = f == "state" and host in self._exits and host not in self._up
+            if not is_late and (transition := transition_of(Op(index or 0, controller_ns, host, "info", f, value))):
+                self._update_leaders(transition)
+            if f in ("started", "stopped"):
                 (self._up.add if f == "started" else self._up.discard)(host)
-                self._states.pop(host, None)
                 self._by_age.pop(host, None)
                 self._by_age[host] = None
             if f == "stopped":
@@ -126,14 +120,14 @@ class ClusterMonitor:
             if self._waiting:
                 self._changed.notify_all()
 
-    def streaks(self) -> list[Streak]:
+    def leaderships(self) -> list[OngoingLeadership]:
         """Which candidates act now, and since when; first the one that began last."""
         with self._lock:
-            return self._acting.streaks(self._recorder.now()) if self._candidates else []
+            return self._acting.leaderships(self._recorder.now()) if self._candidates else []
 
     def acting(self) -> tuple[str, ...]:
         """The candidates that act now, first the one that began last."""
-        return tuple(streak.host for streak in self.streaks())
+        return tuple(leadership.host for leadership in self.leaderships())
 
     @property
     def last_act_ns(self) -> int:
@@ -144,11 +138,12 @@ class ClusterMonitor:
         return tuple(server for server in servers if server not in self._candidates)
 
     def _with_somebody_acting(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
-        """Whether the store's servers among these meet the condition, and one of the candidates among them acts."""
+        """Whether the servers among these meet the condition, and one of the candidates among them, if any, acts."""
         hosts = set(servers)
         stores = [server for server in self._electors if server in hosts]
-        acts = hosts.isdisjoint(self._candidates) or not hosts.isdisjoint(self.acting())
-        return acts and (not stores or condition(stores))
+        with self._lock:
+            acts = hosts.isdisjoint(self._candidates) or not hosts.isdisjoint(self.acting())
+            return acts and (not stores or condition(stores))
 
     def report_lines(self, batch: Batch) -> None:
         """Record when lines of a log appeared, by our monotonic clock."""
@@ -158,7 +153,7 @@ class ClusterMonitor:
         """Record a new group of these hosts."""
         self._recorder.note("controller", "info", "group", {"group": name, "members": members})
         with self._lock:
-            self._groups[name] = members
+            self._leaders.members[name] = members
 
     def label_group(self, name: str, label: str) -> None:
         """Record what people call a group, unless it has a label."""
@@ -189,54 +184,52 @@ class ClusterMonitor:
         with self._lock:
             return any(server in servers for servers in self._paused.values())
 
-    def newest_leader(self) -> str | None:
-        """The server that was the last to begin leading, if it still says that it leads."""
+    def leader(self) -> str | None:
+        """The server that leads now; with a lease, the store's."""
         with self._lock:
-            host = next(iter(self._past_leaders), "")
-            return host if any(map(_leads, self._states.get(host, {}).values())) else None
+            return self._leaders.leader()
 
-    def _update_state(self, host: str, value: dict[str, Any]) -> None:
-        group = value.get("group")
-        states = self._states.setdefault(host, {})
-        before = states.get(group, {})
-        if _leads(before) and value.get("assumed") and value.get("role") == "LEADING":
-            value = value | {"established": True}  # one poll has failed: it is still the one to aim at
-        states[group] = value
-        if value.get("role") == "LEADING" and before.get("role") != "LEADING":
-            self._elected = host
-        if _leads(value) and not (_leads(before) and before.get("epoch") == value.get("epoch")):
-            self._past_leaders = [host, *(name for name in self._past_leaders if name != host)][:_REMEMBERED_LEADERS]
-            if isinstance(value.get("epoch"), int):
-                self._epochs.add((group, value["epoch"]))
-            if group is None:  # one of many is no news
-                self._progress.log(f"{host} {self._describe_rise(value)}")
-        elif _leads(before) and not _leads(value) and group is None:
-            self._progress.log(f"{host} {self._describe_fall(value)}")
+    def read(self, question: Callable[[Leaders], _Answer]) -> _Answer:
+        """The answer to a question about who leads.  No report arrives meanwhile."""
+        with self._lock:
+            return question(self._leaders)
 
-    def _describe_rise(self, state: dict[str, Any]) -> str:
-        epoch = "" if state.get("epoch") is None else f" {self.epoch_word} {state['epoch']}"
+    def _update_leaders(self, transition: Transition) -> None:
+        if transition.established and transition.epoch is not None:
+            self._epochs.add((transition.group, transition.epoch))
+        events = self._leaders.feed(transition)
+        if transition.group is not None or not transition.is_report:  # one group of many is no news
+            return
+        for event in events:
+            if isinstance(event, LeadershipStart):
+                self._progress.log(f"{transition.host} {self._describe_start(event.leadership)}")
+            elif isinstance(event, LeadershipEnd) and not transition.established:
+                self._progress.log(f"{transition.host} {self._describe_end(transition)}")
+
+    def _describe_start(self, leadership: Leadership) -> str:
+        epoch = "" if leadership.epoch is None else f" {self.epoch_word} {leadership.epoch}"
         if not self._candidates:
             return f"leads{epoch}"
         return "serves as the store" if len(self._electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
 
-    def _describe_fall(self, state: dict[str, Any]) -> str:
+    def _describe_end(self, state: Transition) -> str:
         """What the first state after a leadership says about its end."""
-        if state.get("role") == "LEADING":
+        if state.role == "LEADING":
             return "no longer shows whether it leads"
         what = "leading"
         if self._candidates:
             what = "serving as the store" if len(self._electors) == 1 else "leading the store"
-        return f"stopped {what}: {state['reason']}" if state.get("reason") else f"stopped {what}"
+        return f"stopped {what}: {state.reason}" if state.reason else f"stopped {what}"
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
         with self._lock:
-            leader = self._leader()
+            leader, elected = self._leaders.leader(), self._leaders.elected
             view = ClusterView(
                 servers=self._servers,
                 leader=leader,
-                elected=self._elected if self._elected in self._up else None,
-                previous_leaders=tuple(name for name in self._past_leaders if name != leader),
+                elected=elected if elected in self._up else None,
+                previous_leaders=tuple(name for name in self._leaders.past if name != leader),
                 observers=self._observers,
                 down=frozenset(self._servers) - self._up,
                 broken=frozenset(broken),
@@ -254,18 +247,6 @@ class ClusterMonitor:
             acted=tuple(sorted(acted, key=acted.__getitem__, reverse=True)),
             waiting=tuple(self._acting.waiting(running, self._recorder.now())),
         )
-
-    def _leader(self) -> str | None:
-        leaders: dict[str | None, tuple[int, str]] = {}
-        for host, states in self._states.items():
-            for group, value in states.items():
-                if host in self._up and _leads(value):
-                    leaders[group] = max(leaders.get(group, (0, "")), (value.get("epoch") or 0, host))
-        if len(leaders) <= 1:
-            return leaders.popitem()[1][1] if leaders else None
-        led = Counter(host for _, host in leaders.values())
-        newest = {leaders[group][1]: index for index, group in enumerate(self._groups) if group in leaders}
-        return max(led, key=lambda host: (led[host], newest.get(host, 0), host))
 
     @property
     def epochs(self) -> int:
@@ -288,57 +269,41 @@ class ClusterMonitor:
 
         Of candidates, one has to act.
         """
-        return self._with_somebody_acting(servers, self._converged) if self._candidates else self._converged(servers)
-
-    def _converged(self, servers: Iterable[str]) -> bool:
-        groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
-        return all(self._has_common_leader(group, members) for group, members in groups.items())
-
-    def reports(self, server: str) -> dict[str | None, dict[str, Any] | None]:
-        """The server's last report on each of its groups; None where it has made none since it started."""
-        with self._lock:
-            groups: Mapping[str | None, Sequence[str]] = self._groups or {None: self._electors}
-            states = self._states.get(server, {})
-            return {group: states.get(group) for group, members in groups.items() if server in members}
-
-    def reports_to_confirm(self, server: str) -> dict[str | None, dict[str, Any] | None]:
-        """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
-        with self._lock:
-            return {
-                group: report
-                for group, report in self.reports(server).items()
-                if self.faults_in_force or not self._has_common_leader(group, self._groups.get(group, self._electors))
-            }
-
-    def _has_common_leader(self, group: str | None, members: Iterable[str]) -> bool:
-        return _follow_one([self._states.get(member, {}).get(group, {}) for member in members])
-
-    def silent(self, servers: Iterable[str]) -> list[str]:
-        """Those of these servers that have reported no state since they started.  Candidates have none to report."""
-        servers = self._without_candidates(servers)
-        with self._lock:
-            return [server for server in servers if server not in self._states or self._only_implied()]
-
-    def _only_implied(self) -> bool:
-        """Whether no server has led, and every state is one that a parser gives a server that has said nothing."""
-        states = [state for groups in self._states.values() for state in groups.values()]
-        return not self._past_leaders and all(state.get("implied") for state in states)
+        return self._with_somebody_acting(servers, self._leaders.converged)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
         """Whether all of these have reported a state, and each group has an established leader, whoever follows it.
 
         Of candidates, one has to act.
         """
-        return self._with_somebody_acting(servers, self._has_leader) if self._candidates else self._has_leader(servers)
+        return self._with_somebody_acting(servers, self._leaders.has_leader)
 
-    def _has_leader(self, servers: Iterable[str]) -> bool:
+    def reports(self, server: str) -> dict[str | None, Transition | None]:
+        """The server's last report on each of its groups; None where it has made none since it started."""
         with self._lock:
-            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
-            for group, members in groups.items():
-                states = [self._states.get(member, {}).get(group, {}) for member in members]
-                if not all(states) or not any(map(_leads, states)):
-                    return False
-            return True
+            groups, reports = self._leaders.groups(self._electors), self._leaders.reports(server)
+            return {group: reports.get(group) for group, members in groups.items() if server in members}
+
+    def reports_to_confirm(self, server: str) -> dict[str | None, Transition | None]:
+        """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
+        with self._lock:
+            groups = self._leaders.groups(self._electors)
+            return {
+                group: report
+                for group, report in self.reports(server).items()
+                if self.faults_in_force or not self._leaders.has_common_leader(group, groups[group])
+            }
+
+    def silent(self, servers: Iterable[str]) -> list[str]:
+        """Those of these servers that have reported no state since they started.  Candidates have none to report."""
+        servers = self._without_candidates(servers)
+        with self._lock:
+            return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
+
+    def _only_implied(self) -> bool:
+        """Whether no server has led, and every state is one that a parser gives a server that has said nothing."""
+        states = [state for server in self._servers for state in self._leaders.reports(server).values()]
+        return not self._leaders.past and all(state.implied for state in states)
 
     def absent(self) -> set[str]:
         """The servers that are not known to serve: to follow the established leader of each of their groups.
@@ -346,14 +311,15 @@ class ClusterMonitor:
         A candidate need not say that it competes, so it serves as soon as it runs.
         """
         with self._lock:
-            absent = {server for server in self._servers if server not in self._up or server in self._lost}
-            present = {server: states for server, states in self._states.items() if server not in absent}
-            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: self._electors}
-            for group, members in groups.items():
-                states = {member: present.get(member, {}).get(group, {}) for member in members}
-                leader = max(filter(_leads, states.values()), key=lambda state: state.get("epoch") or 0, default=None)
-                absent |= {member for member, state in states.items() if not (leader and _serves(state, leader))}
-                absent |= {member for member, state in states.items() if state.get("assumed")}
+            leaders = self._leaders
+            gone = {server for server in self._servers if server not in self._up or server in self._lost}
+            absent = set(gone)
+            for group, members in leaders.groups(self._electors).items():
+                leader = leaders.leader(group)
+                for host in members:
+                    serves = leader is not None and leader not in gone and leaders.serves_under(leader, host, group)
+                    if not serves or leaders.reports(host)[group].assumed:
+                        absent.add(host)
             return absent
 
     def all_running(self, servers: Iterable[str]) -> bool:
@@ -383,8 +349,8 @@ class ClusterMonitor:
     def unknown_leaders(self) -> dict[str, str]:
         """By host, the leader that it names, if that is no server of the run."""
         with self._lock:
-            last = {server: next(iter(states.values()), {}) for server, states in self._states.items()}
-        return {server: str(state["stranger"]) for server, state in last.items() if "stranger" in state}
+            reports = [report for server in self._servers for report in self._leaders.reports(server).values()]
+        return {report.host: report.unknown_leader for report in reports if report.unknown_leader is not None}
 
     def _describe_server(self, server: str) -> str:
         if server not in self._up:
@@ -392,47 +358,27 @@ class ClusterMonitor:
             return "was never started" if end is None else f"does not run ({end.get('how')} {end.get('code')})"
         if server in self._candidates:
             return "acts" if server in self.acting() else "runs, and does not act"
-        return self._describe_state(server)
-
-    def _describe_state(self, server: str) -> str:
-        states = self._states.get(server, {})
-        unreported = [group for group, members in self._groups.items() if server in members and group not in states]
-        if states and unreported:
-            return f"has reported nothing on {plural(len(unreported), 'group')} (the first is {unreported[0]})"
-        if len(states) > 1:
-            looking = sum(state.get("role") == "LOOKING" for state in states.values())
-            return f"has no leader in {looking} of {plural(len(states), 'group')}"
-        state = next(iter(states.values()), {})
-        if state.get("role") in (None, "LOOKING") or state.get("implied"):
-            return "is LOOKING" if state.get("role") == "LOOKING" else "has reported nothing"
-        if not _may_serve(state):
-            return f"is in {state.get('phase')}"
-        if "stranger" in state:
-            leader = f"{state['stranger']!r}, which is none of the servers"
-        else:
-            leader = "a leader that it does not name" if state.get("leader") is None else f"server {state['leader']}"
-        return "leads" if state["role"] == "LEADING" else f"follows {leader}"
+        return _describe_reports(self._leaders, server)
 
 
-def _follow_one(states: Sequence[dict[str, Any]]) -> bool:
-    """Whether servers of which these are the reports have one leader among them, in broadcast."""
-    leading = [state for state in states if state.get("role") == "LEADING"]
-    return any(all(_serves(state, leader) for state in states) for leader in leading)
+def _describe_reports(leaders: Leaders, server: str) -> str:
+    states = leaders.reports(server)
+    unreported = [group for group, members in leaders.members.items() if server in members and group not in states]
+    if states and unreported:
+        return f"has reported nothing on {plural(len(unreported), 'group')} (the first is {unreported[0]})"
+    if len(states) > 1:
+        looking = sum(state.role == "LOOKING" for state in states.values())
+        return f"has no leader in {looking} of {plural(len(states), 'group')}"
+    return _describe_state(next(iter(states.values()), None))
 
 
-def _may_serve(state: dict[str, Any]) -> bool:
-    """Whether it is in broadcast, or does not say: not every system has phases."""
-    return state.get("phase") in (None, "broadcast")
-
-
-def _serves(state: dict[str, Any], leader: dict[str, Any]) -> bool:
-    """Whether it follows this leader, or is it, as far as it says."""
-    followed, leading = (
-        (report.get("leader"), None if report.get("epoch_inferred") else report.get("epoch"))
-        for report in (state, leader)
-    )
-    return state.get("role") not in (None, "LOOKING") and _may_serve(state) and may_follow(followed, leading)
-
-
-def _leads(state: dict[str, Any]) -> bool:
-    return state.get("role") == "LEADING" and bool(state.get("established"))
+def _describe_state(state: Transition | None) -> str:
+    if state is None or state.implied:
+        return "has reported nothing"
+    if not state.may_serve:
+        return "is LOOKING" if state.role == "LOOKING" else f"is in {state.phase}"
+    if state.role == "LEADING":
+        return "leads"
+    if state.unknown_leader is not None:
+        return f"follows {state.unknown_leader!r}, which is none of the servers"
+    return "follows a leader that it does not name" if state.leader is None else f"follows server {state.leader}"

@@ -691,7 +691,7 @@ class Phases:
             rate_per_s=self.plan.workload.rate_per_s,
             deadline_s=self.plan.workload.deadline_s or 2.0,
             seed=self.plan.seed,
-            leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.newest_leader,
+            leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
             is_paused=self.monitor.is_paused,
         )
 

@@ -23,6 +23,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from onethrone.harness import ConnectionRefused
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.connections import disconnect
@@ -39,7 +40,7 @@ Forward = Callable[[str, str, int, float], SocketLike]
 """Opens a connection from a host to an address and a port, within a deadline in seconds.  Raises HostError."""
 Query = Callable[[Connect, float], Iterable[StateReport]]
 """See `ServerSpec.status`."""
-Reports = Mapping[str | None, Mapping[str, Any] | None]
+Reports = Mapping[str | None, Transition | None]
 """A server's last report by group; None where it has made none since it started."""
 
 
@@ -127,6 +128,6 @@ class StatusPoller:
             yield {name: field for name, field in value.items() if field is not None}
 
 
-def _joining(report: Mapping[str, Any] | None) -> bool:
+def _joining(report: Transition | None) -> bool:
     """Whether the server has a role and does not serve yet.  Its status says LOOKING then, and that is no conflict."""
-    return report is not None and report.get("role") != "LOOKING" and report.get("phase") not in (None, "broadcast")
+    return report is not None and report.role != "LOOKING" and not report.may_serve

@@ -41,7 +41,7 @@ from onethrone.checker.fault_effects import Effect
 from onethrone.checker.history import Op
 from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.schema import LeaseTerms, RunOp
-from onethrone.harness.results.acting import Streak
+from onethrone.harness.results.acting import OngoingLeadership
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.nemesis.formatting import join_names
@@ -98,7 +98,7 @@ class LeaseWatch:
         self._first_turn_s = -1.0
         """When rule 4 first applied after the last step."""
         self._zombies: set[tuple[str, int]] = set()
-        """The host and the beginning of each streak that goes on for ever."""
+        """The host and the beginning of each leadership that goes on for ever."""
         recorder.listener = self._ops.append
 
     def catch_up(self) -> None:
@@ -170,18 +170,18 @@ class LeaseWatch:
             return _after(now_s - self._step_s, self._store_bound_s, BOUND)
         if not any(map(self._disrupts, self._faults.values())):
             self._disrupted_s = None
-        acting = self._monitor.streaks()
-        self._zombies &= {streak[:2] for streak in acting}
-        streaks = [streak for streak in acting if streak[:2] not in self._zombies]
-        if len(streaks) > 1:
-            return self._await_overlap(streaks, now_s)
+        acting = self._monitor.leaderships()
+        self._zombies &= {leadership[:2] for leadership in acting}
+        leaderships = [leadership for leadership in acting if leadership[:2] not in self._zombies]
+        if len(leaderships) > 1:
+            return self._await_overlap(leaderships, now_s)
         lease, since_s = self._lease, max(self._step_s, self._store_back_s)
         expiry_s = PAST_BOUND * lease.duration_s + lease.tolerance_s + MARGIN_S
         eligible = [host for host in self._run.candidates if self._eligible(host, stores, effects)]
         if not eligible:
-            return _after(now_s - self._step_s, expiry_s if streaks else 0.0, CONVERGED)
-        if streaks and streaks[0].host in eligible:
-            return self._await_steady(streaks[0], since_s)
+            return _after(now_s - self._step_s, expiry_s if leaderships else 0.0, CONVERGED)
+        if leaderships and leaderships[0].host in eligible:
+            return self._await_steady(leaderships[0], since_s)
         if acting:
             return self._await_rival(now_s - since_s, max(lease.takeover_s, expiry_s))
         return self._await_anybody(eligible, since_s, now_s)
@@ -218,18 +218,18 @@ class LeaseWatch:
         uses = self._run.ensemble[host].uses or self._run.voters
         return any(store in stores and _connected(host, store, effects) for store in uses)
 
-    def _await_overlap(self, streaks: Sequence[Streak], now_s: float) -> str:
+    def _await_overlap(self, leaderships: Sequence[OngoingLeadership], now_s: float) -> str:
         """Rule 2.  Without a store, and for what a probe sees, the checker excuses more than the grace."""
-        lease, (newest, *older) = self._lease, streaks
+        lease, (newest, *older) = self._lease, leaderships
         allowed_s = max(lease.grace_s, lease.duration_s) + (self._run.boot_ns / 1e9 if lease.probed else 0.0)
         if not self._run.voters:
             allowed_s = max(allowed_s, self._backoff_until_s - self._step_s + lease.takeover_s)
         needed_s = lease.duration_s if self._faults else PAST_BOUND * allowed_s + MARGIN_S
-        needed_s += 2 * max(streak.pace_ns for streak in streaks) / 1e9
+        needed_s += 2 * max(leadership.pace_ns for leadership in leaderships) / 1e9
         if now_s - max(self._step_s, newest.since_ns / 1e9) < needed_s + PAST_BOUND * lease.tolerance_s:
             return ""
         if not self._faults:
-            self._zombies |= {streak[:2] for streak in older}
+            self._zombies |= {leadership[:2] for leadership in older}
         return BOUND
 
     def _await_rival(self, passed_s: float, needed_s: float) -> str:
@@ -239,16 +239,16 @@ class LeaseWatch:
         self._zombies.clear()
         return BOUND
 
-    def _await_steady(self, streak: Streak, since_s: float) -> str:
+    def _await_steady(self, leadership: OngoingLeadership, since_s: float) -> str:
         """Rule 4.  It counts to the latest act: a candidate that has just gone silent is not steady."""
-        lease, began_s, last_s = self._lease, streak.since_ns / 1e9, streak.last_ns / 1e9
+        lease, began_s, last_s = self._lease, leadership.since_ns / 1e9, leadership.last_ns / 1e9
         if self._first_turn_s < since_s:
             self._first_turn_s = last_s
         if began_s - self._first_turn_s >= TURNS * lease.duration_s:
             return CONVERGED
         sat_out = [fault for fault in self._recent if began_s < fault.began_s]
         needed_s = STABLE * lease.duration_s
-        if any(fault.targets & {streak.host, *self._run.voters} for fault in sat_out):
+        if any(fault.targets & {leadership.host, *self._run.voters} for fault in sat_out):
             needed_s = max(lease.duration_s, min(lease.takeover_s, UNNOTICED * lease.duration_s))
         if sat_out and last_s < self._silent_until_s:  # the hosts that were healed are not back yet
             return ""

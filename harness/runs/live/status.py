@@ -1,17 +1,17 @@
 """What a live cluster is doing now, by its servers' last reports.  No verdict rests on it.
 
-The rule for who leads: of the servers that say that they lead a group, only those of the highest epoch count, and
-only if they are neither down nor paused.  So a leader that is cut off leads until it steps down or has a successor.
-With a lease, the leader is the candidate that began to act last.
+`harness.common.leaders` says who leads, so a leader that is cut off leads until it steps down or has a successor.  With
+a lease, the leader is the candidate that began to act last.  A leader that is paused is of no use to a test: then there
+is none, until it resumes or has a successor.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import Any
 
 from onethrone.harness import UsageError
+from onethrone.harness.common.leaders import Leaders
+from onethrone.harness.common.transitions import Transition
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.nemesis.formatting import join_names
 
@@ -29,14 +29,9 @@ class ClusterStatus:
 
     def leader(self, group: str | None = None, other_than: Collection[str] = ()) -> str | None:
         """The host that leads most groups; None unless each of them has a leader that is not in `other_than`."""
-        if self._candidates:
-            acting = next((host for host in self._monitor.acting() if not self._monitor.is_paused(host)), None)
-            return None if acting in other_than else acting
-        leaders = [self._leader_of(name, other_than) for name in self._groups(group)]
-        if not leaders or None in leaders:
-            return None
-        target = self._monitor.view().leader  # on a tie, agree with the faults' target "leader"
-        return target if target in leaders else Counter(leaders).most_common(1)[0][0]
+        leader, of_groups = self._monitor.read(lambda leaders: self._leaders(leaders, group))
+        is_usable = all(host and host not in other_than and not self._monitor.is_paused(host) for host in of_groups)
+        return leader if is_usable else None
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
         """The other voters that run, whether or not they have joined the leader yet; or the waiting candidates."""
@@ -74,17 +69,15 @@ class ClusterStatus:
     def _groups(self, group: str | None) -> list[str | None]:
         return list(dict.fromkeys(name for host in self._hosts for name in self._reports(host, group)))
 
-    def _reports(self, host: str, group: str | None) -> dict[str | None, dict[str, Any]]:
-        return {name: report or {} for name, report in self._monitor.reports(host).items() if group in (None, name)}
+    def _reports(self, host: str, group: str | None) -> dict[str | None, Transition | None]:
+        return {name: report for name, report in self._monitor.reports(host).items() if group in (None, name)}
 
-    def _leader_of(self, group: str | None, other_than: Collection[str]) -> str | None:
-        running = [host for host in self._hosts if self._monitor.all_running([host])]
-        reports = {host: self._reports(host, group).get(group, {}) for host in running}
-        epochs = {host: report.get("epoch") or 0 for host, report in reports.items() if _leads(report)}
-        newest = [host for host, epoch in epochs.items() if epoch == max(epochs.values())]
-        usable = [host for host in newest if host not in other_than and not self._monitor.is_paused(host)]
-        latest = self._monitor.newest_leader()
-        return latest if latest in usable else next(iter(usable), None)
+    def _leaders(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
+        """The leader of these groups together, and that of each."""
+        if self._candidates:
+            holder = self._monitor.view().holder
+            return holder, [holder]
+        return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
         if not self._monitor.all_running([host]):
@@ -93,11 +86,9 @@ class ClusterStatus:
             return "paused", None
         if host in self._candidates:
             return ("acting" if host in self._monitor.acting() else "waiting"), None
-        reports = list(self._reports(host, group).values())
-        report = next(filter(_leads, reports), reports[0] if reports else {})
-        role = "leader" if _leads(report) else ROLES.get(report.get("role", ""), "unknown")
-        return role, report.get("epoch") if len(reports) == 1 else None
-
-
-def _leads(report: dict[str, Any]) -> bool:
-    return report.get("role") == "LEADING" and bool(report.get("established"))
+        reports = self._reports(host, group)
+        first = next(iter(reports.values()), None)
+        epoch = first.epoch if first and len(reports) == 1 else None
+        if self._monitor.read(lambda leaders: any(leaders.leads(host, name) for name in reports)):
+            return "leader", epoch
+        return ROLES[first.role] if first else "unknown", epoch
