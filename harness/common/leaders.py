@@ -141,7 +141,7 @@ class Leaders:
 
     def groups(self, servers: Iterable[str]) -> Mapping[str | None, Sequence[str]]:
         """The members of each group.  Without groups, these servers are the only one, which has no name."""
-        return {**self.members} or {None: tuple(servers)}
+        return dict(self.members.items()) if self.members else {None: tuple(servers)}
 
     def converged(self, servers: Iterable[str]) -> bool:
         """Whether, in each of the `groups`, all members follow one leader among them."""

@@ -56,7 +56,8 @@ def test_everybody_names_the_newest_leader(case: str, pair: tuple[str, str], tmp
         monitor = ClusterMonitor(recorder, HOSTS, (), Progress(quiet=True))
         if "group" in steps[0][2]:
             monitor.add_group("g", HOSTS)
-        reports = [(host, "started", {}) for host in HOSTS] + [(pair[index], f, value) for index, f, value in steps]
+        reports: list[tuple[str, str, dict[str, Any]]] = [(host, "started", {}) for host in HOSTS]
+        reports += [(pair[index], f, value) for index, f, value in steps]
         for time_ms, (host, f, value) in enumerate(reports):
             monitor.report(host, f, value, controller_ns=recorder.origin_ns + time_ms * 1_000_000)
     timeline = Timeline.of(read(recorder.path))

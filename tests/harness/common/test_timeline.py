@@ -21,7 +21,7 @@ def kill(time: int, op_type: OpType, **fields: Any) -> Op:
     return Op(time, time, "nemesis", op_type, "kill", KILL | fields)
 
 
-def leaderships(timeline: Timeline) -> list[tuple[str, int, int, int | None]]:
+def leaderships(timeline: Timeline) -> list[tuple[str, int | None, int, int | None]]:
     return [(span.host, span.epoch, span.since, span.until) for span in timeline.leaderships]
 
 
