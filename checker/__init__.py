@@ -34,6 +34,7 @@ Building the verdict
     group_results    merges the results of groups that each elect a leader
     reported_errors  errors that the servers logged themselves
     tcp_backoff      notes on connections that were slow to recover from a partition
+    synonyms         lets a user say "term" for "epoch"
     wording          what promises make their sentences from
     damage           one sentence for each type of violation, worst first
     summary          the verdict in sentences, with `plural` for counts

@@ -19,6 +19,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import get_args
 
+from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.promises.interface import Category, Promise, ViolationType
 from onethrone.checker.results import Severity
@@ -148,13 +149,16 @@ def damage_rank(promise: str, code: str) -> tuple[int, int]:
 # ---- other names -----------------------------------------------------------------------------------------------------
 
 
-def current_names(names: Iterable[str]) -> tuple[str, ...]:
-    """Translates promise names from an older file.  Duplicates are dropped, and unknown names are kept.
+def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str, ...]:
+    """Translates promise names from a user or from an older file.  Duplicates are dropped, and unknown names are kept.
 
-    >>> current_names(["best-history", "evidence"])
-    ('leader-history', 'durability', 'evidence')
+    `custom` are the names of the run's custom promises, if it may have any.
+
+    >>> current_names(["best-history", "evidence", "terms"])
+    ('leader-history', 'durability', 'evidence', 'epochs')
     """
-    return tuple(dict.fromkeys(new for name in names for new in RENAMED.get(name, (name,))))
+    known = [*promises(), *custom]
+    return tuple(dict.fromkeys(synonyms.resolve(new, known) for name in names for new in RENAMED.get(name, (name,))))
 
 
 def legacy_name(name: str) -> str:

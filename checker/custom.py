@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from onethrone.checker import inconclusive, results
+from onethrone.checker import inconclusive, results, synonyms
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, unprefixed
 from onethrone.checker.promises.interface import Violations
@@ -103,7 +103,7 @@ def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list
             code=violation.code,
             servers=violation.servers,
             time_s=violation.time / 1e9,
-            numbers=violation.numbers,
+            numbers=synonyms.SynonymDict(violation.numbers),
             group=violation.group,
         )
         for violation in violations

@@ -14,6 +14,8 @@ from typing import Annotated
 
 import msgspec
 
+from onethrone.checker import synonyms
+
 Word = Annotated[str, msgspec.Meta(pattern=r"^\w[\w -]{0,59}\Z")]
 """A word or a short phrase, without markup or control characters."""
 
@@ -36,6 +38,7 @@ class Vocabulary(msgspec.Struct, frozen=True):
     group: Word = "group"
 
     @classmethod
+    @synonyms.term_keywords
     def of(
         cls, *, epoch: str = "epoch", leader: str = "leader", follower: str = "follower", group: str = "group"
     ) -> Vocabulary:

@@ -29,7 +29,7 @@ from typing import Any, NamedTuple, Self, TypeVar, Unpack, cast
 import msgspec
 
 from onethrone import api
-from onethrone.checker import history
+from onethrone.checker import history, synonyms
 from onethrone.checker.custom import with_ops
 from onethrone.checker.results import Reason, Violation
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
@@ -54,13 +54,14 @@ POLL_S = 0.05
 TIMEOUT_MAX_S = 86_400
 
 
+@synonyms.with_terms
 class Status(NamedTuple):
     """What a host's server last reported.
 
     Attributes:
         role: "leader", "follower", "observer", "elected" (not yet established), "looking", "paused", "down" or
             "unknown".  A candidate for a lease is "acting" or "waiting".
-        epoch: Its epoch or term; None if it has reported none, or is in several groups.
+        epoch: Its epoch, also called `term`; None if it has reported none, or is in several groups.
     """
 
     role: str

@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from onethrone.checker import synonyms
 from onethrone.harness.shrink.case_file import SavedCase, parse
 
 if TYPE_CHECKING:
@@ -104,4 +105,5 @@ def held(run: Run, promise: str) -> bool:
     """
     from onethrone.harness.series.record import outcome_of
 
-    return outcome_of(run.verdict, promise) == "held"
+    names = [result.name for result in run.verdict.results]
+    return outcome_of(run.verdict, synonyms.resolve(promise, names)) == "held"

@@ -32,6 +32,7 @@ from typing import Annotated, ClassVar, Final, Literal
 import msgspec
 from msgspec import Meta
 
+from onethrone.checker import synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
@@ -176,6 +177,9 @@ class Canary(msgspec.Struct, frozen=True):
     """The system whose servers can have it."""
     every: Annotated[int, Meta(ge=1, le=10**9)] = 100
     """Number of runs between two canaries.  The canary also runs first, until it is detected."""
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 
 class Deadlines(msgspec.Struct, frozen=True):

@@ -190,8 +190,9 @@ def _new_bisection(
     broken = broken_promises(file.with_name("results.json")) or ()
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (promise, *_) = catalog.current_names([(promise or broken[0]).replace("_", "-")])
-    if promise in broken and promise in map(custom.name_of, plan.promises or ()):
+    custom_names = [custom.name_of(reference) for reference in plan.promises or ()]
+    (promise, *_) = catalog.current_names([(promise or broken[0]).replace("_", "-")], custom_names)
+    if promise in broken and promise in custom_names:
         refuse_if_it_needs_its_test(file.parent, promise, "bisect")
     profile = under_test.profile()
     plan = custom.for_search(plan, promise)

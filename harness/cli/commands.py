@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from onethrone.checker import synonyms
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
@@ -149,7 +150,12 @@ def _print_version(ctx: click.Context, param: click.Parameter, requested: bool) 
 
 @click.command(
     cls=_Commands,
-    context_settings={"help_option_names": ["-h", "--help"], "show_default": True, "auto_envvar_prefix": "ONETHRONE"},
+    context_settings={
+        "help_option_names": ["-h", "--help"],
+        "show_default": True,
+        "auto_envvar_prefix": "ONETHRONE",
+        "token_normalize_func": synonyms.canonical,
+    },
     epilog=exit_codes.HELP,
 )
 @click.option(

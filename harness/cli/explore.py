@@ -115,7 +115,7 @@ def explore(
             if _was_passed(ctx, name):
                 raise UsageError(f"--{name}: the exploration in {resume} has its own", remedy=f"Leave out --{name}.")
     else:
-        check_bug(bug, "")
+        bug = check_bug(bug, "")
     if scheduler and _was_passed(ctx, "jobs"):
         raise UsageError("--jobs: with --scheduler, each worker of the cluster is one job", remedy="Leave out --jobs.")
     make_shards = _shard_factory(jobs, scheduler, quiet)

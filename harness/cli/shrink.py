@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from onethrone.checker.catalog import current_names
+from onethrone.checker import catalog, synonyms
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration, RunPath
@@ -29,6 +29,7 @@ from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.explanation_file import Explanation
+from onethrone.harness.results.run_op import custom_promises
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.options import schedule_file
 from onethrone.nemesis import schedule as schedules
@@ -66,7 +67,7 @@ class _Options:
     @property
     def planted_bug(self) -> str | None:
         """The bug to plant: "" for none, and None for the run's own."""
-        return "" if self.bug == "none" else self.bug
+        return "" if self.bug == "none" else self.bug and synonyms.canonical(self.bug)
 
 
 @click.command()
@@ -122,7 +123,8 @@ def shrink_command(**values: Any) -> int:
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced
 
-    options = _Options(**values | {"promise": values["promise"].replace("_", "-")})
+    promises = [*catalog.promises(), *custom_promises(values["run"])]
+    options = _Options(**values | {"promise": synonyms.resolve(values["promise"].replace("_", "-"), promises)})
     plan = _check_run(options)
     run_folder = None if options.out else folders.create(options.results, NAME)
     folder = run_folder.path if run_folder else options.out
@@ -308,13 +310,13 @@ def _what_broke(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[
     from onethrone.harness.simulator.source_run import broken_promises
 
     run = options.run if options.run.is_dir() else options.run.parent
-    named = current_names([options.promise])[:1] if options.promise else ()
+    named = catalog.current_names([options.promise], custom_promises(run))[:1] if options.promise else ()
     if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
         with contextlib.suppress(HistoryError, InvalidValue):
             verdict = recheck(run)
             if promises := named or tuple(dict.fromkeys(violation.promise for violation in verdict.worst_first)):
                 return promises, find_suspects(run, verdict, schedule, promises[0])
-    promises = named or current_names(broken_promises(run / "results.json") or ())
+    promises = named or broken_promises(run / "results.json") or ()
     if not promises:
         raise UsageError(
             f"{options.run}: no verdict beside it names a broken promise", remedy="Name one with --promise."

@@ -6,7 +6,8 @@ The rules:
     decoded keeps its default, so that the rest can be checked too.
 2.  A key that ends in `_s` takes seconds, or a duration such as "10m" (`harness.common.durations`).
 3.  A Struct lists the former names of its keys in a class variable, `RENAMED = {"old": "new"}`.  `upgrade` replaces
-    them, so that a file of an earlier version still works.  Giving both names of a key is an error.
+    them, so that a file of an earlier version still works.  It also accepts "term" for "epoch" (`checker.synonyms`).
+    Giving both names of a key is an error.
 
 Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsPlan()`, and `problems` holds
 "[hosts] names: needs a list of strings, not the string 'n1'".
@@ -24,6 +25,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 
 import msgspec
 
+from onethrone.checker import synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import durations, files
 from onethrone.harness.common.embedding import notify
@@ -183,10 +185,10 @@ def upgrade(document: Document, kind: type[msgspec.Struct], renamed: dict[str, s
     """The document with the current names of its keys.  Adds each of its old keys to `renamed`, with the new one."""
     hints, upgraded = hints_of(kind), {}
     for old_key, value in document.items():
-        key = renamed_keys(kind).get(old_key, old_key)
+        key = renamed_keys(kind).get(old_key) or synonyms.resolve(old_key, hints)
         if key in document or key not in hints:
             key = old_key
-        else:
+        elif old_key in renamed_keys(kind):
             renamed[old_key] = key
         hint = without_none(hints.get(key))
         if _is_table(hint) and isinstance(value, dict):
@@ -300,6 +302,8 @@ _PLURAL = {int: "whole numbers", float: "numbers", str: "strings", bool: "values
 def _unknown_key(key: str, hints: Mapping[str, Any], renamed: Mapping[str, str]) -> str:
     if key in renamed:
         return f"this key is now called {renamed[key]}"
+    if (synonym := synonyms.resolve(key, hints)) != key:
+        return f"this is the same key as {synonym}; give only one of them"
     tables = [name for name, hint in hints.items() if _is_table(hint) and key in hint.__struct_fields__]
     if tables:
         return f"there is no such key; it belongs in {' or '.join(f'{name} = {{ {key} = ... }}' for name in tables)}"
@@ -372,6 +376,8 @@ def line_of(text: str, key_path: KeyPath) -> int | None:
     for path, line in list(lines.items()):  # `poll.command = ...` opens the table `poll` without a header
         for length in range(1, len(path)):
             lines.setdefault(path[:length], line)
+    for path, line in list(lines.items()):  # `upgrade` has changed a key with "term"
+        lines.setdefault(tuple(map(synonyms.canonical, path)), line)
     while key_path:
         if key_path in lines:
             return lines[key_path]

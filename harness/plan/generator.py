@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import schema
+from onethrone.checker import schema, synonyms
 from onethrone.checker.convergence_watch import longest_clock_ns
 from onethrone.harness import Message, Option, UsageError
 from onethrone.nemesis import storm
@@ -69,7 +69,7 @@ def by_times(schedule: Schedule, where: str) -> Schedule:
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:
     """Whether the system has every event that a fault waits for.  Raises UsageError."""
     for fault in schedule.faults:
-        if fault.when is not None and fault.when.event not in events:
+        if fault.when is not None and synonyms.resolve(fault.when.event, events) not in events:
             raise UsageError(
                 f"{fault.id}: when.event: the system has no event {fault.when.event!r}",
                 where=where,

@@ -32,6 +32,7 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 from msgspec import Meta
 
+from onethrone.checker import synonyms
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
@@ -63,6 +64,9 @@ class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     weights: dict[str, Annotated[int, Meta(ge=0)]] = msgspec.field(default_factory=dict)
     bug: str = ""
     """A planted bug, for tests of the harness itself; empty is the correct server."""
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 
 class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

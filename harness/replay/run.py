@@ -264,5 +264,5 @@ def _judge_again(replay: Replay, history: History, promises: CustomPromises | No
 def parse_bug(name: str | None) -> str | None:
     """Check the value of `--bug`, and turn "none" into "". Raises UsageError."""
     if name is not None:
-        check_bug(name, "none")
+        name = check_bug(name, "none")
     return "" if name == "none" else name

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker import synonyms
 from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected
 from onethrone.harness.common import signals
@@ -400,7 +401,8 @@ class Deployment:
         bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
         armed = {}
         for host, request in requests.items():
-            path, lines = self._log_path(host), self._release_on[host].system.server(host).events[when.event]
+            events = synonyms.SynonymDict(self._release_on[host].system.server(host).events)
+            path, lines = self._log_path(host), events[when.event]
             armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **bounds}}
         return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
 

@@ -16,6 +16,7 @@ from werkzeug.exceptions import InternalServerError, RequestedRangeNotSatisfiabl
 from werkzeug.wrappers import Response as BaseResponse
 from werkzeug.wsgi import wrap_file
 
+from onethrone.checker import synonyms
 from onethrone.harness.results.explanation_file import PASSING
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalog import SORTS, Catalog, Query
@@ -107,8 +108,8 @@ class Site:
 
     def _table(self) -> BaseResponse:
         fields = {name: request.args[name][:200] for name in Query.__dataclass_fields__ if name in request.args}
-        if fields.get("sort") not in SORTS:
-            fields.pop("sort", None)
+        if (sort := synonyms.resolve(fields.pop("sort", ""), SORTS)) in SORTS:
+            fields["sort"] = sort
         rows, page = self.catalog.rows(), request.args.get("page", 1, type=int)
         root = str(self.tree.root)
         return _page(pages.table(rows, Query(**fields), page, root, more=self.catalog.more, part=_wants_part()))

@@ -19,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker import synonyms
 from onethrone.checker.convergence_watch import ConvergenceWatch
 from onethrone.harness import UsageError
 from onethrone.harness.plan.generator import check_events
@@ -174,7 +175,8 @@ class SimulatedNemesis:
     def _arm(self, arm: Arm) -> None:
         when = arm.fault.when
         assert when is not None
-        armed = self._armed[arm.fault.id] = _ArmedFault(arm, when, self._events[when.event])
+        lines = synonyms.SynonymDict(self._events)[when.event]
+        armed = self._armed[arm.fault.id] = _ArmedFault(arm, when, lines)
         self._world.at(self._world.now + round(when.within_s * SECOND), self._expire, armed)
 
     def reported(self, host: str, f: str, value: Any) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, synonyms
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.common import files, toml
@@ -79,7 +79,7 @@ class SourceRun(msgspec.Struct, frozen=True):
         given = {key: value for key, value in changes.items() if value is not None}
         settings, servers = msgspec.structs.replace(self.settings, **given), servers or self.servers or 5
         check_ensemble(servers, settings)
-        bug = self.bug if bug is None else "" if bug == "none" else bug
+        bug = self.bug if bug is None else "" if bug == "none" else synonyms.canonical(bug)
         return msgspec.structs.replace(self, servers=servers, settings=settings, bug=bug)
 
     def parameters_for(self, seed: int) -> SimulationParameters | None:
@@ -183,7 +183,7 @@ def broken_promises(path: Path) -> tuple[str, ...] | None:
         broken = {name: result for name, result in results.items() if result.get("judged", True)}
         broken = {name: result for name, result in broken.items() if result.get("valid") is False}
         first = {name: min(v["time"] for v in result["violations"]) for name, result in broken.items()}
-        return catalog.current_names(sorted(first, key=lambda name: (first[name], name)))
+        return catalog.current_names(sorted(first, key=lambda name: (first[name], name)), first)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
 

@@ -33,6 +33,7 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
@@ -148,6 +149,9 @@ class PromiseClaim:
     bound_s: float = 0.0
     formula: str = ""
     why: str = ""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "promise", synonyms.canonical(self.promise))
 
 
 @dataclass(frozen=True)

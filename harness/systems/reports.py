@@ -16,6 +16,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Protocol
 
+from onethrone.checker import synonyms
+
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 """A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""
 
@@ -46,6 +48,7 @@ class HostTime:
         return self if self.host_ns is None or not ns else replace(self, host_ns=self.host_ns + ns)
 
 
+@synonyms.with_terms
 @dataclass(frozen=True, slots=True)
 class GrantedEpoch:
     """A binding vote: the latest epoch that a server granted, and to whom.
@@ -75,6 +78,7 @@ class GrantedEpoch:
         return None if to is None else {"epoch": self.epoch, "to": to}
 
 
+@synonyms.with_terms
 @dataclass(frozen=True, slots=True)
 class StateReport:
     """A server's role, leader and epoch at one instant.  It becomes a `state` op (docs/history.md).
@@ -130,6 +134,7 @@ class StateReport:
         }
 
 
+@synonyms.with_terms
 @dataclass(frozen=True, slots=True)
 class StoredState:
     """The epochs and the vote on a server's disk.  It becomes a `stored` op (docs/history.md).

@@ -37,6 +37,7 @@ import re2  # type: ignore[import-untyped]
 from jmespath.exceptions import JMESPathError
 from jmespath.functions import Functions
 
+from onethrone.checker import synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.systems.log_formats import SymptomKind
@@ -134,7 +135,7 @@ class RegexPattern:
         self.cues = [line for line in text.split("\n") if line]
         """Regular expressions.  A line that matches none of them means nothing to this pattern."""
         self._lines = [re2.compile(line, options=_options()) for line in self.cues]
-        self.fields = [name for line in self._lines for name in line.groupindex]
+        self.fields = [synonyms.canonical(name) for line in self._lines for name in line.groupindex]
         self._partial: list[Captures] = []
         """The captures of the lines that have matched so far."""
         self.advanced_by: Text | None = None
@@ -189,7 +190,7 @@ def _search(line: Any, text: str) -> Captures | None:
     match = line.search(text)
     if match is None:
         return None
-    captures = {name: value for name, value in match.groupdict().items() if value is not None}
+    captures = {synonyms.canonical(name): value for name, value in match.groupdict().items() if value is not None}
     return None if "" in (captures.get("leader"), captures.get("alias")) else captures
 
 
@@ -205,7 +206,7 @@ class JsonPattern:
         self.text = "{ " + ", ".join(f"{name} = {json.dumps(text)}" for name, text in table.items()) + " }"
         self.matches = 0
         """How many times it has matched."""
-        self._values = {name: _compile(text) for name, text in table.items()}
+        self._values = {synonyms.canonical(name): _compile(text) for name, text in table.items()}
         self._when = self._values.pop("when", None)
         self._indexes = any(text.lstrip().startswith("[") for text in table.values())
         self.fields = list(self._values)
@@ -401,7 +402,8 @@ def as_lists(table: dict[str, Any]) -> dict[str, Any]:
 
 def captures(source: Any, name: str) -> bool:
     """Whether a pattern, which may be invalid, captures this value."""
-    return f"<{name}>" in source if isinstance(source, str) else isinstance(source, dict) and name in source
+    names = re.findall(r"<(\w+)>", source) if isinstance(source, str) else source if isinstance(source, dict) else ()
+    return name in map(synonyms.canonical, names)
 
 
 def problems(key: str, source: Any) -> Iterator[str]:
@@ -429,7 +431,7 @@ def _regex_problems(key: str, text: str) -> Iterator[str]:
 def _json_problems(key: str, table: dict[str, str]) -> Iterator[str]:
     if not table:
         yield "is empty, and would match every document"
-    yield from _field_problems(key, [name for name in table if name != "when"], "key")
+    yield from _field_problems(key, [synonyms.canonical(name) for name in table if name != "when"], "key")
     for name, text in table.items():
         if problem := _expression_problem(text):
             yield f"has an invalid JMESPath expression for {name}: {problem}"

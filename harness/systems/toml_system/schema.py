@@ -21,6 +21,7 @@ import msgspec
 import tomli_w
 from msgspec import Meta
 
+from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
@@ -64,6 +65,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         files=sources.decode(system.files, path, problems),
         programs=programs.decode(system.programs, path, problems),
         events=decode_events(system.events, problems),
+        claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
     )
     problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)

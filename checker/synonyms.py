@@ -1,0 +1,72 @@
+"""Lets a user say "term" wherever a name has "epoch", and the other way round.
+
+Raft's term is ZAB's epoch.  Our names say epoch, and so does everything that we store.  A name that a user gives is
+translated once, where it enters:
+
+1.  `canonical`, where all the names are ours: options, planted bugs, the groups of a pattern.
+2.  `resolve`, where a user may have chosen some of the names too: promises, events, the keys of a file.
+3.  `with_terms` and `term_keywords`, for the attributes and keywords of the Python API.
+
+>>> canonical("--terms"), canonical("forgets-term"), canonical("sigterm")
+('--epochs', 'forgets-epoch', 'sigterm')
+>>> resolve("terms", ["epochs"]), resolve("epoch won", ["term won"]), resolve("terms", ["epochs", "terms"])
+('epochs', 'term won', 'terms')
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+from collections.abc import Callable, Collection
+from operator import attrgetter
+from typing import Any, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_TERM = re.compile(r"(?<![A-Za-z])term(?=s?(?![A-Za-z]))")
+
+
+def canonical(name: str) -> str:
+    """Returns the name with "epoch" in place of each word "term", and "epochs" in place of "terms"."""
+    return _TERM.sub("epoch", name) if "term" in name else name
+
+
+def resolve(name: str, known: Collection[str]) -> str:
+    """Returns the known name that is meant: the name itself, or else its synonym.  An unknown name stays as it is."""
+    if name in known:
+        return name
+    return next((other for other in known if canonical(other) == canonical(name)), name)
+
+
+class SynonymDict(dict[str, T]):
+    """A dictionary in which `[key]` also finds the synonym of a key."""
+
+    def __missing__(self, key: str) -> T:
+        if (known := resolve(key, self)) not in self:
+            raise KeyError(key)
+        return self[known]
+
+
+def term_keywords(function: Callable[P, T]) -> Callable[P, T]:
+    """Decorates a function, so that each keyword with "epoch" may be given with "term"."""
+
+    @functools.wraps(function)
+    def call(*args: P.args, **keywords: P.kwargs) -> T:
+        for name in [name for name in keywords if "term" in name and canonical(name) not in keywords]:
+            keywords[canonical(name)] = keywords.pop(name)
+        return function(*args, **keywords)
+
+    return call
+
+
+def with_terms(cls: type[T]) -> type[T]:
+    """Decorates a dataclass or a named tuple, so that each field with "epoch" can be read and given with "term"."""
+    for name in inspect.get_annotations(cls):
+        if "epoch" in name:
+            setattr(cls, name.replace("epoch", "term"), property(attrgetter(name), doc=f"The same as `{name}`."))
+    constructor = "__new__" if issubclass(cls, tuple) else "__init__"
+    original: Callable[..., Any] = getattr(cls, constructor)
+    setattr(cls, constructor, term_keywords(original))
+    return cls

@@ -1,0 +1,140 @@
+"""A promise is declared once: the recipe in CONTRIBUTING.md works, and a declaration with a mistake says so."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from onethrone.checker import catalog
+from onethrone.checker.damage import damage_of
+from onethrone.checker.election_kinds import AMONG_SERVERS
+from onethrone.checker.leases import takeover
+from onethrone.checker.promises import epochs
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.vocabulary import ZAB
+
+ROOT = Path(__file__).parents[2]
+STATEMENT = "No leader is elected after the second epoch."
+
+
+@pytest.fixture(scope="module")
+def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the package with the recipe's two changes, and beside it a run that was recorded without them."""
+    folder = tmp_path_factory.mktemp("copy")
+    package = folder / "onethrone"
+    shutil.copytree(ROOT / "checker", package / "checker")
+    for path in (ROOT / "onethrone").iterdir():
+        if path.name != "checker":
+            (package / path.name).symlink_to(path)
+    recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a promise")[2]
+    (package / "checker/promises/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
+    line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
+    listing.write_text(listing.read_text().replace('"promises.evidence",', f'"promises.evidence", {line}'))
+    with tarfile.open(ROOT / "tests/journeys/recorded/own-server.tar.xz") as archive:
+        archive.extractall(folder / "recorded", filter="data")
+    next((folder / "recorded").iterdir()).rename(folder / "old")
+    return folder
+
+
+def output_of(copy: Path, command: str, code: int = 0) -> str:
+    argv = [sys.executable, "-m", "onethrone", *command.split()]
+    environment = os.environ | {"PYTHONPATH": str(copy)}
+    done = subprocess.run(argv, cwd=copy, env=environment, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == code, done.stderr
+    return done.stdout
+
+
+def test_the_new_promise_is_listed(copy: Path) -> None:
+    rows = json.loads(output_of(copy, "list promises --json"))["promises"]
+    assert {"name": "few-epochs", "description": STATEMENT, "built_in": True} in rows
+
+
+def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
+    verdict = json.loads(output_of(copy, "check old --json --junit junit.xml", code=1))
+    assert re.fullmatch(r"Invalid: .*n\d.* led in .*epochs.*", verdict["headline"])
+    assert {violation["severity"] for violation in verdict["results"]["few-epochs"]["violations"]} == {"high"}
+    assert re.search(r'name="few-epochs"[^>]*>\s*<failure', (copy / "junit.xml").read_text())
+
+    output_of(copy, "report old")
+    page = (copy / "old/report.html").read_text()
+    assert all(text in page for text in (verdict["headline"][9:], STATEMENT, "The promise few-epochs broke"))
+
+
+def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:
+    output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30 --no-explain", code=1)
+    command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --no-explain --out small --json"
+    assert json.loads(output_of(copy, command))["promise"] == "few-epochs"
+    assert " led in epoch" in (copy / "small/story.txt").read_text()
+
+
+def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:
+    known, later = (Violation("epochs", "", [], ["n1"], [], 1, code=code) for code in ("epoch-decreased", "from-0-9"))
+    damage = damage_of([Result("epochs", False, [later, known])], ZAB)
+    assert [each.text for each in damage] == ["n1 went back to an earlier epoch.", "The promise epochs was broken."]
+    assert (catalog.promise_of("from-0-9"), catalog.severity_of("from-0-9")) == (None, None)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "message"),
+    [
+        ({"violation_types": ()}, "epochs: a promise has violation_types"),
+        ({"name": "Few epochs"}, "lowercase words with hyphens"),
+        ({"category": "saftey"}, "category has to be one of safety, liveness, measured"),
+        ({"needs": ("luck",)}, "needs has to be one of"),
+        ({"statement": "No {server} fails."}, "may only contain {leader} and {epoch}"),
+        ({"check": object}, "lacks op_types, state_filter, feed, finish"),
+        ({"check": takeover.PROMISE.check, "elections": (AMONG_SERVERS,)}, "have a LeaseRecord"),
+    ],
+)
+def test_a_mistake_in_a_declaration_is_named_at_once(mistake: dict[str, Any], message: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(message)):
+        dataclasses.replace(epochs.PROMISE, **mistake)
+
+
+@pytest.fixture
+def module(monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
+    """An empty module that the catalog lists."""
+    listed = ModuleType("onethrone.checker.promises.new")
+    monkeypatch.setitem(sys.modules, listed.__name__, listed)
+    monkeypatch.setattr(catalog, "MODULES", (*catalog.MODULES, "promises.new"))
+    catalog.promises.cache_clear()
+    yield listed
+    catalog.promises.cache_clear()
+
+
+FORGOTTEN = dataclasses.replace(epochs.EPOCH_DECREASED, code="forgotten")
+
+
+@pytest.mark.parametrize(
+    ("names", "message"),
+    [
+        ({}, "has to end with PROMISE"),
+        (
+            {"PROMISE": dataclasses.replace(epochs.PROMISE, name="new")},
+            "more than one promise declares epoch-decreased",
+        ),
+        ({"PROMISE": epochs.PROMISE, "FORGOTTEN": FORGOTTEN}, "FORGOTTEN is missing from the violation_types"),
+    ],
+)
+def test_the_catalog_refuses_an_incomplete_module(module: ModuleType, names: dict[str, Any], message: str) -> None:
+    vars(module).update(names)
+    with pytest.raises(ValueError, match=message):
+        catalog.promises()
+
+
+def test_every_module_that_declares_a_promise_is_in_the_catalog() -> None:
+    files = [file for file in (ROOT / "checker").glob("*/*.py") if "\nPROMISE = " in file.read_text()]
+    assert {f"{file.parent.name}.{file.stem}" for file in files} == set(catalog.MODULES)

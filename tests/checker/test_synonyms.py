@@ -1,0 +1,108 @@
+"""A user may say "term" wherever a name has "epoch", and the other way round."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+import onethrone
+from onethrone import systems, testing
+from onethrone.harness.campaign.plan import Canary
+from onethrone.harness.cli.commands import onethrone as command_line
+from onethrone.harness.plan.schema import EnsemblePlan
+from onethrone.harness.simulator.run import simulate
+from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.schedule import Schedule
+from tests.checker.story import good
+from tests.support.toml_systems import load_system, refused
+
+HISTORIES = Path(__file__).parents[1] / "histories"
+
+
+def json_of(*argv: str) -> Any:
+    return json.loads(CliRunner().invoke(command_line, [*argv, "--json", "--quiet"], catch_exceptions=False).stdout)
+
+
+def test_options_promises_and_bugs_on_the_command_line(tmp_path: Path) -> None:
+    explored = json_of("explore", "--servers", "2", "--terms", "1", "--jobs", "1", "--results", str(tmp_path))
+    assert explored["bounds"]["epochs"] == 1
+
+    run = onethrone.simulate(seed=1, servers=3, bug="forgets-term", results=tmp_path)
+    quickly = ("--runs", "2", "--jobs", "1", "--no-explain", "--out", str(tmp_path / "small"))
+    assert (
+        json_of("shrink", str(run.path), "--promise", "terms", "--bug", "forgets-term", *quickly)["promise"] == "epochs"
+    )
+
+
+def test_a_bug_in_a_plan_or_a_campaign() -> None:
+    assert EnsemblePlan(bug="forgets-term").bug == Canary("forgets-term").bug == "forgets-epoch"
+
+
+def test_the_event_that_a_fault_waits_for() -> None:
+    faults = (
+        Fault("f1", "kill", 2.0, 2.0, "leader"),
+        Fault("f2", "kill", 1.5, 1.0, "reporter", when=When("term accepted")),
+    )
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=20.0, warm_up_s=1.0, majority_at_s=9.0, full_recovery_at_s=14.0, faults=faults
+    )
+    ops = simulate(1, schedule=schedule).ops
+    assert any(op.process == "nemesis" and "trigger" in op.value for op in ops)
+
+
+def test_a_promise_in_a_history(tmp_path: Path) -> None:
+    story = good()
+    story.entries[0][2].value["unjudged"] = ["terms"]
+    assert [result.judged for result in story.check(tmp_path).results if result.name == "epochs"] == [False]
+
+
+def test_the_python_api() -> None:
+    assert testing.held(onethrone.check(HISTORIES / "good-run.jsonl"), "terms")
+    (violation,) = onethrone.check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").violations
+    assert violation.numbers["term"] == 2
+    assert systems.PromiseClaim("terms", "reported").promise == "epochs"
+    report: Any = systems.StateReport
+    assert report(systems.HostTime(), "LEADING", term=4) == report(systems.HostTime(), "LEADING", epoch=4)
+    with pytest.raises(TypeError, match="term"):
+        report(systems.HostTime(), "LEADING", term=4, epoch=5)
+
+
+def test_every_public_field_with_epoch_has_its_synonym() -> None:
+    public = [getattr(module, name) for module in (onethrone, systems) for name in module.__all__]
+    fields = [(cls, name) for cls in public if inspect.isclass(cls) for name in inspect.get_annotations(cls)]
+    with_epoch = [(cls, name) for cls, name in fields if "epoch" in name]
+    assert len(with_epoch) >= 5
+    assert [(cls, name) for cls, name in with_epoch if not hasattr(cls, name.replace("epoch", "term"))] == []
+
+
+SYSTEM = r"""start = "thingd"
+{word}_word = "view"
+[patterns]
+leads = 'leads (?P<{word}>\d+)'
+{word} = {{ when = "view", {word} = "view" }}
+[claims]
+unique-leader = "always"
+"""
+
+
+@pytest.mark.parametrize("word", ["epoch", "term"])
+def test_the_keys_and_groups_of_a_system_file(word: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    system = load_system(tmp_path, SYSTEM.format(word=word))
+    parser = system.server("n1").parser()
+    reports = [report for line in ("leads 3", '{"view": 4}') for report in parser.parse(line)]
+    states = [(report.role, report.epoch) for report in reports if isinstance(report, systems.StateReport)]
+    assert states == [("LEADING", 3), ("LOOKING", 4)]
+    assert system.profile().words.epoch == "view"
+    assert capsys.readouterr().err == ""
+
+
+def test_mistakes_in_a_system_file_are_found_under_either_word(tmp_path: Path) -> None:
+    text = SYSTEM.format(word="term") + 'terms = "always"\n'
+    assert [line[:31] for line in refused(tmp_path, text)] == ["8: [claims] epochs: needs a plu"]
+    both = 'epoch_word = "view"\n' + SYSTEM.format(word="term")
+    assert refused(tmp_path, both) == ["3: term_word: this is the same key as epoch_word; give only one of them"]
