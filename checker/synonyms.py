@@ -15,12 +15,13 @@ translated once, where it enters:
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import inspect
 import re
 from collections.abc import Callable, Collection
 from operator import attrgetter
-from typing import Any, ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -62,11 +63,10 @@ def term_keywords(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def with_terms(cls: type[T]) -> type[T]:
-    """Decorates a dataclass or a named tuple, so that each field with "epoch" can be read and given with "term"."""
+    """Decorates a class, so that each field with "epoch" can be read with "term".  A dataclass also takes it so."""
     for name in inspect.get_annotations(cls):
         if "epoch" in name:
             setattr(cls, name.replace("epoch", "term"), property(attrgetter(name), doc=f"The same as `{name}`."))
-    constructor = "__new__" if issubclass(cls, tuple) else "__init__"
-    original: Callable[..., Any] = getattr(cls, constructor)
-    setattr(cls, constructor, term_keywords(original))
+    if dataclasses.is_dataclass(cls):
+        cls.__init__ = term_keywords(cls.__init__)  # type: ignore[method-assign]
     return cls

@@ -20,6 +20,7 @@ Word = Annotated[str, msgspec.Meta(pattern=r"^\w[\w -]{0,59}\Z")]
 """A word or a short phrase, without markup or control characters."""
 
 
+@synonyms.with_terms
 class Vocabulary(msgspec.Struct, frozen=True):
     """What a system calls the parts of an election.  The defaults are ZooKeeper's.
 

@@ -9,7 +9,6 @@ import re
 import shutil
 import subprocess
 import sys
-import tarfile
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,6 +35,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("copy")
     package = folder / "onethrone"
     shutil.copytree(ROOT / "checker", package / "checker")
+    shutil.copy(ROOT / "pyproject.toml", folder)
     for path in (ROOT / "onethrone").iterdir():
         if path.name != "checker":
             (package / path.name).symlink_to(path)
@@ -43,8 +43,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (package / "checker/promises/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
     line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
     listing.write_text(listing.read_text().replace('"promises.evidence",', f'"promises.evidence", {line}'))
-    with tarfile.open(ROOT / "tests/journeys/recorded/own-server.tar.xz") as archive:
-        archive.extractall(folder / "recorded", filter="data")
+    shutil.unpack_archive(ROOT / "tests/journeys/recorded/real-system.tar.xz", folder / "recorded")
     next((folder / "recorded").iterdir()).rename(folder / "old")
     return folder
 
@@ -64,13 +63,15 @@ def test_the_new_promise_is_listed(copy: Path) -> None:
 
 def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
     verdict = json.loads(output_of(copy, "check old --json --junit junit.xml", code=1))
-    assert re.fullmatch(r"Invalid: .*n\d.* led in .*epochs.*", verdict["headline"])
+    assert re.fullmatch(r"Invalid: .*n\d.* led in .*term.*", verdict["headline"])
     assert {violation["severity"] for violation in verdict["results"]["few-epochs"]["violations"]} == {"high"}
     assert re.search(r'name="few-epochs"[^>]*>\s*<failure', (copy / "junit.xml").read_text())
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
-    assert all(text in page for text in (verdict["headline"][9:], STATEMENT, "The promise few-epochs broke"))
+    assert all(
+        text in page for text in (verdict["headline"][9:], "after the second term.", "The promise few-epochs broke")
+    )
 
 
 def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:

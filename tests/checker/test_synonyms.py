@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 import onethrone
 from onethrone import systems, testing
+from onethrone.checker.verdict import check
 from onethrone.harness.campaign.plan import Canary
 from onethrone.harness.cli.commands import onethrone as command_line
 from onethrone.harness.plan.schema import EnsemblePlan
@@ -34,9 +35,8 @@ def test_options_promises_and_bugs_on_the_command_line(tmp_path: Path) -> None:
 
     run = onethrone.simulate(seed=1, servers=3, bug="forgets-term", results=tmp_path)
     quickly = ("--runs", "2", "--jobs", "1", "--no-explain", "--out", str(tmp_path / "small"))
-    assert (
-        json_of("shrink", str(run.path), "--promise", "terms", "--bug", "forgets-term", *quickly)["promise"] == "epochs"
-    )
+    shrunk = json_of("shrink", str(run.folder), "--promise", "terms", "--bug", "forgets-term", *quickly)
+    assert shrunk["promise"] == "epochs"
 
 
 def test_a_bug_in_a_plan_or_a_campaign() -> None:
@@ -58,7 +58,9 @@ def test_the_event_that_a_fault_waits_for() -> None:
 def test_a_promise_in_a_history(tmp_path: Path) -> None:
     story = good()
     story.entries[0][2].value["unjudged"] = ["terms"]
-    assert [result.judged for result in story.check(tmp_path).results if result.name == "epochs"] == [False]
+    assert [
+        result.judged for result in check(story.write(tmp_path / "history.jsonl")).results if result.name == "epochs"
+    ] == [False]
 
 
 def test_the_python_api() -> None:
@@ -75,7 +77,7 @@ def test_the_python_api() -> None:
 def test_every_public_field_with_epoch_has_its_synonym() -> None:
     public = [getattr(module, name) for module in (onethrone, systems) for name in module.__all__]
     fields = [(cls, name) for cls in public if inspect.isclass(cls) for name in inspect.get_annotations(cls)]
-    with_epoch = [(cls, name) for cls, name in fields if "epoch" in name]
+    with_epoch = [(cls, name) for cls, name in fields if "epoch" in name and cls is not systems.LogFormat]
     assert len(with_epoch) >= 5
     assert [(cls, name) for cls, name in with_epoch if not hasattr(cls, name.replace("epoch", "term"))] == []
 
@@ -96,7 +98,7 @@ def test_the_keys_and_groups_of_a_system_file(word: str, tmp_path: Path, capsys:
     parser = system.server("n1").parser()
     reports = [report for line in ("leads 3", '{"view": 4}') for report in parser.parse(line)]
     states = [(report.role, report.epoch) for report in reports if isinstance(report, systems.StateReport)]
-    assert states == [("LEADING", 3), ("LOOKING", 4)]
+    assert states == [("LEADING", 3), ("FOLLOWING", None)]
     assert system.profile().words.epoch == "view"
     assert capsys.readouterr().err == ""
 

@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from onethrone.checker import synonyms
 from onethrone.checker.history.op import Time
 from onethrone.checker.results import seconds
 
@@ -87,6 +88,7 @@ CAUSES: dict[Cause, CauseWords] = {
 }
 
 
+@synonyms.with_terms
 class LeaderChange(msgspec.Struct):
     """A change of leader: an election, the takeover of a lease, or a gap between two leaders in imported logs.
 
