@@ -78,7 +78,7 @@ def find_horizon(history: History) -> int:
 
 def impaired_hosts(run: RunOp, end: End | None) -> dict[str, Reason]:
     """Returns a reason for each host whose server the environment kept from taking part."""
-    stated = {} if end is None else end.hindered
+    stated = {} if end is None else end.impaired
     return {host: Reason("hindered", why, (host,)) for host, why in stated.items() if host in run.ensemble}
 
 

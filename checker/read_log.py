@@ -77,12 +77,11 @@ class ReadLog:
         self.next_time = FOREVER
         """The least time in the queue, in ns."""
 
-    def next_generation(self) -> dict[int, Op]:
-        """Forgets `older_commits`, replaces them with `commits`, and returns the new, empty `commits`."""
+    def next_generation(self) -> None:
+        """Forgets `older_commits`, and replaces them with `commits`, which start empty again."""
         latest = max(map(_time_of, self.older_commits.values()), default=-FOREVER)
         self._forgotten_until = max(self._forgotten_until, latest)
         self.older_commits, self.commits = self.commits, {}
-        return self.commits
 
     def _committed_at(self, value: int) -> int:
         commit = self.commits.get(value) or self.older_commits.get(value)

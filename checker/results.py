@@ -30,7 +30,7 @@ VIOLATIONS_PER_DATA_FAULT = 4
 
 
 class Violation(msgspec.Struct, omit_defaults=True):
-    """One violation of a promise, with the ops that prove it."""
+    """One violation of a promise, as a verdict stores it.  `custom.with_ops` makes the public one from it."""
 
     promise: str
     message: str

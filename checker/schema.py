@@ -173,7 +173,7 @@ class RunOp(msgspec.Struct, dict=True):
     promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}
     """Custom promises: name -> where its function is.  The checkers never load one."""
     workload: str = ""
-    """Where the user's own client class is, if one took the place of ours."""
+    """Where the custom client class is, if one took the place of ours."""
     faults_known: bool = True
     """False if faults may have been active that the history does not have.  Few promises can then be judged."""
     imported: Imported | None = None
@@ -327,7 +327,7 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     assumed: bool | None = None
     epoch_inferred: bool | None = None
     """The leader did not name its epoch.  `epoch`, if there is one, comes from an earlier report."""
-    recounted: bool | None = None
+    restarts_epochs: bool | None = msgspec.field(default=None, name="recounted")
     """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
 
     @property
@@ -466,7 +466,7 @@ class End(msgspec.Struct):
     complete: bool = True
     streams: dict[str, Stream] = {}
     reason: str | None = None
-    hindered: dict[str, str] = {}
+    impaired: dict[str, str] = msgspec.field(default_factory=dict, name="hindered")
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -276,22 +275,11 @@ def notes(
     return sentences
 
 
-def name_systems(text: str, systems: Mapping[str, str]) -> str:
-    """Adds each host's system after its first mention, for an ensemble that mixes systems.
+def name_systems(violation: Violation, systems: Mapping[str, str]) -> str:
+    """Returns the violation's message, followed by the system of each of its servers if the ensemble mixes systems.
 
-    >>> name_systems("n2 follows n1 (op 7)", {"n1": "onethrone", "n2": "ZooKeeper 3.8.0"})
-    'n2 (ZooKeeper 3.8.0) follows n1 (onethrone, op 7)'
+    >>> name_systems(Violation("votes", "n2 forgot its vote", [], ["n2"], [], 0), {"n1": "etcd", "n2": "ZooKeeper"})
+    'n2 forgot its vote; involved: n2 (ZooKeeper)'
     """
-    if not systems:
-        return text
-    mentioned: set[str] = set()
-
-    def with_system(match: re.Match[str]) -> str:
-        host, bracket = match.groups()
-        if host in mentioned:
-            return match[0]
-        mentioned.add(host)
-        return f"{host} ({systems[host]}{', ' if bracket else ')'}"
-
-    hosts = "|".join(re.escape(host) for host in sorted(systems, key=len, reverse=True))
-    return re.sub(rf"(?<![\w.-])({hosts})(?![\w-]|\.\w)( \()?", with_system, text)
+    servers = [f"{host} ({systems[host]})" for host in violation.servers if host in systems]
+    return f"{violation.message}; involved: {join_with_and(servers)}" if servers else violation.message

@@ -156,7 +156,7 @@ def check(
     Args:
         path: A history file, or a run's folder.
         on_progress: Receives the share of the history that was read so far, from 0 to 1, many times a second.
-        promises: The user's own.  One that the history names, and that is not among these, is unknown.
+        promises: The custom promises.  One that the history names, and that is not among these, is unknown.
 
     Returns:
         The verdict.  A broken promise is a result, not an exception.
@@ -248,7 +248,7 @@ def _finish_group(
 def _judge_custom(
     promises: custom.CustomPromises | None, ops: Iterable[Op], dispatcher: Dispatcher, damage: FaultDamage | None
 ) -> dict[str, Result]:
-    """Returns the results of the user's promises by name, less the violations that are in doubt."""
+    """Returns the results of the custom promises by name, less the violations that are in doubt."""
     cluster = dispatcher.cluster
     assert cluster is not None
     results = custom.judge(promises or {}, ops, cluster.run, dispatcher.facts, cluster.now, bool(cluster.lines_missing))
@@ -308,7 +308,7 @@ def build_verdict(
         dispatcher: It has been fed the whole history, at least the `run` op.
         history: The source of the path, the reader's notes and the number of missing lines.
         second_pass: The same ops again.  They are read only to prove or cross-check a violation.
-        promises: The user's own.  They read `second_pass`.
+        promises: The custom promises.  They read `second_pass`.
     """
     run, cluster, facts = dispatcher.run, dispatcher.cluster, dispatcher.facts
     assert run is not None
@@ -327,7 +327,7 @@ def build_verdict(
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
         for violation in result.violations:
-            violation.message = summary.name_systems(violation.message, systems)
+            violation.message = summary.name_systems(violation, systems)
     reasons += [*_workload_reasons(dispatcher, run), *_reasons_of(judged)]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:

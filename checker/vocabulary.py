@@ -67,7 +67,14 @@ class Vocabulary(msgspec.Struct, frozen=True):
         return f"{self.leader[:-1]}ies" if self.leader.endswith("ry") else f"{self.leader}s"
 
     def fill(self, text: str) -> str:
-        """Returns the text with these words in place of `{leader}` and `{epoch}`."""
+        """Put these words into a text.
+
+        Args:
+            text: It may contain `{leader}` and `{epoch}`.
+
+        Returns:
+            The text with the system's words in their place.
+        """
         return text.format(leader=self.leader, epoch=self.epoch)
 
     def durable_epoch(self, kind: str) -> str:

@@ -204,6 +204,8 @@ class ClientRecord:
         self.servers: frozenset[str | None] = frozenset({*cluster.run.ensemble, None})
         """What the `server` of an op may be."""
         self.values = ValueTable()
+        self._page_start, self._page = 0, bytearray()
+        """The page of the last create in `values`: its first value, and the statuses."""
         self.read_log = ReadLog()
         self.acknowledged = 0
         self.tried = 0
@@ -232,11 +234,8 @@ class ClientRecord:
         self.committed_at: dict[int, list[int]] = {}
         """Lost value -> the ops that show it to be committed."""
 
-    def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:  # noqa: PLR0912, PLR0915
+    def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:
         """Consumes ops up to the next one of the controller, which may start another phase.
-
-        `_feed_client` has all the rules.  This loop inlines the ordinary create and read, which are the bulk of a
-        history: a call for each would cost a third more.
 
         Args:
             ops: In the order of the file.
@@ -250,16 +249,33 @@ class ClientRecord:
         Raises:
             InvalidValue: A client's op is malformed.  The error has its `index`.
         """
+        while (op := self._feed_ordinary(ops, others)) is not None:
+            if op.process == "controller":
+                if op.f == "phase" and type(op.value) is dict:
+                    self._on_phase(op)
+                return op
+            if not self._feed_client(op, phase):
+                return op
+            if len(self.read_log.commits) >= COMMITS_MAX:
+                self.read_log.next_generation()
+            if op.f == "create" and op.type != "info":
+                self._page_start, self._page = op.value & ~_IN_PAGE, self.values.page(op.value)
+        return None
+
+    def _feed_ordinary(self, ops: Iterator[Op], others: list[Op]) -> Op | None:  # noqa: PLR0912, PLR0915
+        """Consumes ordinary creates and reads, and returns the first other op of a client or of the controller.
+
+        `_feed_client` has all the rules.  This loop inlines those for the bulk of a history: a call for each op would
+        cost a third more.
+        """
         tried = acknowledged = reads = 0
         servers, open_reads, log = self.servers, self.open_reads, self.read_log
-        invokes, commits = log.invokes, log.commits
-        first, end, page = 0, 0, bytearray()  # the page of the last create, and its values
+        invokes, commits, page, first = log.invokes, log.commits, self._page, self._page_start
+        end = first + len(page)
         try:
             for op in ops:
                 if type(op.process) is not int:
                     if op.process == "controller":
-                        if op.f == "phase" and type(op.value) is dict:
-                            self._on_phase(op)
                         return op
                     others.append(op)
                     continue
@@ -300,13 +316,7 @@ class ClientRecord:
                                 continue
                     except (KeyError, TypeError, ValueError):
                         pass  # no invoke, no value that was committed lately, or no value at all
-                if not self._feed_client(op, phase):
-                    return op
-                if len(commits) >= COMMITS_MAX:
-                    commits = log.next_generation()
-                if op.f == "create" and op.type != "info":
-                    first, page = op.value & ~_IN_PAGE, self.values.page(op.value)
-                    end = first + _PAGE
+                return op
         finally:
             self.tried += tried
             self.reads += reads

@@ -37,7 +37,7 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
-from onethrone.checker.promises.leadership import Leadership, Leaderships
+from onethrone.checker.promises.leadership import Leaderships, ReportedLeadership
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import CastVote, Started, State, Stopped
 
@@ -59,7 +59,7 @@ class PartialEvidence:
         self.last, self.time, self.faults = op.index, op.time, faults
 
 
-class _EvidencedLeadership(Leadership):
+class _EvidencedLeadership(ReportedLeadership):
     def __init__(self) -> None:
         super().__init__()
         self.partial: dict[str, PartialEvidence] = {}

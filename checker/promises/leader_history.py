@@ -29,13 +29,13 @@ from typing import Any
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
 from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
-from onethrone.checker.promises.leadership import Leadership, Leaderships
+from onethrone.checker.promises.leadership import Leaderships, ReportedLeadership
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import LeaderEvidence, Started, State, Stopped
 from onethrone.checker.wording import Phrases, name_servers
 
 
-class _ComparedLeadership(Leadership):
+class _ComparedLeadership(ReportedLeadership):
     def __init__(self) -> None:
         super().__init__()
         self.shows_acks = False

@@ -16,7 +16,7 @@ from onethrone.checker.history import Op, Process
 from onethrone.checker.schema import State
 
 
-class Leadership:
+class ReportedLeadership:
     """An unbroken stretch in which one server reports LEADING, in one epoch."""
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Leadership:
         """The first report that it is established."""
 
 
-L = TypeVar("L", bound=Leadership)
+L = TypeVar("L", bound=ReportedLeadership)
 
 
 class Leaderships(Generic[L]):

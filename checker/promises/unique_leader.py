@@ -13,7 +13,7 @@ An epoch that is only inferred (`epoch_inferred`) may be out of date, so it neve
 to name its epoch, the promise is unknown if another server led that epoch too, or if none could be inferred.
 
 If the faults are not known, as in an import, only two different servers convict: logs may repeat themselves.  A leader
-that is marked `recounted` starts the count of epochs again, as after a cluster was rebuilt.
+that is marked `restarts_epochs` starts the count of epochs again, as after a cluster was rebuilt.
 
 The order of two hosts' reports does not matter, so no clock error does.  Memory: one entry an epoch.
 """
@@ -52,17 +52,17 @@ class UniqueLeader:
         """epoch -> the hosts that may have led it, each with its op."""
         self._unnamed: list[Op] = []
         """The reports of long leaderships without any epoch."""
-        self._recounts: list[Reason] = []
+        self._restarts: list[Reason] = []
         self._earlier_epochs = 0
-        """The number of epochs that had a leader before the last `recounted`."""
+        """The number of epochs that had a leader before their count last started again."""
 
     def feed(self, op: Op) -> None:
         """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
-        if type(value) is State and value.recounted and value.established and not self.cluster.run.faults_known:
-            self._recount(op)
+        if type(value) is State and value.restarts_epochs and value.established and not self.cluster.run.faults_known:
+            self._restart_epochs(op)
         if self._inferring or (type(value) is State and value.epoch_inferred):
-            self._track_inference(op)
+            self._follow_inference(op)
         if type(value) is not State or not value.established or value.epoch is None or value.epoch_inferred:
             self.established += type(value) is State and value.established is True  # in a system without epochs
             if host in self.leads and not (
@@ -73,7 +73,7 @@ class UniqueLeader:
             self.leads[host] = value.epoch
             self._establish(op, host, value.epoch)
 
-    def _track_inference(self, op: Op) -> None:
+    def _follow_inference(self, op: Op) -> None:
         value, host = op.value, op.process
         leads, first = type(value) is State and value.role == "LEADING", self._inferring.get(host)
         if leads and value.established and not value.epoch_inferred:
@@ -127,14 +127,14 @@ class UniqueLeader:
             kind, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
         )
 
-    def _recount(self, op: Op) -> None:
-        if len(self._recounts) < VIOLATIONS_MAX:
+    def _restart_epochs(self, op: Op) -> None:
+        if len(self._restarts) < VIOLATIONS_MAX:
             word = self.cluster.run.words.epoch
             message = (
                 f"{op.process} led {word} {op.value.epoch} (op {op.index}), which had had a leader before, "
                 "but the logs do not prove that these were two servers of one cluster"
             )
-            self._recounts.append(Reason("epochs-recounted", message, (str(op.process),)))
+            self._restarts.append(Reason("epochs-recounted", message, (str(op.process),)))
         self._earlier_epochs += len(self.owners)
         self.owners.clear()
         self._inferred.clear()
@@ -142,7 +142,7 @@ class UniqueLeader:
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
-        doubts = self._doubts() + self._recounts
+        doubts = self._doubts() + self._restarts
         epochs = self._earlier_epochs + len(self.owners.keys() | self._inferred.keys())
         return self.violations.result({"epochs": epochs, "established": self.established}, doubts)
 

@@ -11,7 +11,7 @@ from onethrone.checker.imported import Imported, ImportedFile
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.importer.dates import Calendar
-from onethrone.harness.importer.parts import UNDATED, UNDERSTOOD, FileFacts, Intake, LogPart
+from onethrone.harness.importer.parts import UNDATED, UNDERSTOOD, FileFacts, LogPart, LogSplitter
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import SkippedFile
 from onethrone.harness.systems.log_formats import LogFormat
@@ -25,27 +25,27 @@ def _understood(part: LogPart) -> int:
     return sum(counts[UNDERSTOOD] for counts in part.counts.values())
 
 
-def choose_parts(intake: Intake, formats: Sequence[LogFormat]) -> list[LogPart]:
+def choose_parts(splitter: LogSplitter, formats: Sequence[LogFormat]) -> list[LogPart]:
     """The parts of the system that has the most states, or else the most lines.
 
     Raises:
         UsageError: No line says anything about an election.
     """
-    by_system = [[t for t in intake.parts if t.log_format is known and _understood(t)] for known in formats]
+    by_system = [[t for t in splitter.parts if t.log_format is known and _understood(t)] for known in formats]
     parts = max(by_system, key=lambda ts: (sum(len(t.state_times) for t in ts), sum(map(_understood, ts))))
     if not any(part.stretches for part in parts):
-        raise _nothing_understood(intake, formats, parts)
+        raise _nothing_understood(splitter, formats, parts)
     return parts
 
 
-def _nothing_understood(intake: Intake, formats: Sequence[LogFormat], parts: Sequence[LogPart]) -> UsageError:
-    facts = max(intake.files, key=lambda facts: (any(facts in part.counts for part in parts), facts.records))
-    where = facts.file.path + (" and the other logs" if len(intake.files) > 1 else "")
+def _nothing_understood(splitter: LogSplitter, formats: Sequence[LogFormat], parts: Sequence[LogPart]) -> UsageError:
+    facts = max(splitter.files, key=lambda facts: (any(facts in part.counts for part in parts), facts.records))
+    where = facts.file.path + (" and the other logs" if len(splitter.files) > 1 else "")
     sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
     if parts:
         problem = f"this is a log of {parts[0].log_format.title}, but no line is about an election"
         return UsageError(problem, where=where, remedy="Give the logs from around the incident, at level info.")
-    if intake.undated.total() and not intake.parts:
+    if splitter.undated.total() and not splitter.parts:
         remedy = "Remove what stands before the times, or get the log with them, as with `docker logs --timestamps`."
         return UsageError(f"no line has a timestamp at its start{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "a known system"
@@ -60,10 +60,10 @@ def _origin(is_lacking: bool, is_given: bool) -> Literal["stated", "given", "ass
     return "stated" if not is_lacking else "given" if is_given else "assumed"
 
 
-def files(intake: Intake, ensemble: Ensemble, skipped: Iterable[SkippedFile]) -> list[ImportedFile]:
+def files(splitter: LogSplitter, ensemble: Ensemble, skipped: Iterable[SkippedFile]) -> list[ImportedFile]:
     """The account of every file, read or not."""
     unread = [ImportedFile(_encodable(file.path), notes=[f"not read: {file.reason}"]) for file in skipped]
-    return [_file(facts, intake, ensemble) for facts in intake.files] + unread
+    return [_file(facts, splitter, ensemble) for facts in splitter.files] + unread
 
 
 def _encodable(path: str) -> str:
@@ -71,13 +71,13 @@ def _encodable(path: str) -> str:
     return path.encode(errors="replace").decode()
 
 
-def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
+def _file(facts: FileFacts, splitter: LogSplitter, ensemble: Ensemble) -> ImportedFile:
     hosts = {part: server.host for server in ensemble.logged for part in server.parts if facts in part.counts}
     system = ensemble.logged[0].parts[0].log_format
     counts: Counter[str] = sum((part.counts[facts] for part in hosts), Counter())
-    counts[UNDATED] = intake.undated[system.name, facts]
+    counts[UNDATED] = splitter.undated[system.name, facts]
     notes = list(facts.file.notes)
-    others = _other_systems(facts, intake.parts, system, is_shared=bool(hosts))
+    others = _other_systems(facts, splitter.parts, system, is_shared=bool(hosts))
     notes += [f"has lines of {other.title}; import them with --system {other.name}" for other in others]
     rest = f"of {others[0].title}" if len(others) == 1 else "of other programs" if hosts or others else UNRECOGNIZED
     counts[rest] = facts.records - counts.total()
@@ -99,8 +99,8 @@ def _file(facts: FileFacts, intake: Intake, ensemble: Ensemble) -> ImportedFile:
         counts.total(),
         counts.pop(UNDERSTOOD, 0),
         dict(+counts),
-        _origin(facts.lacks_zone, bool(intake.calendar.zone_name)),
-        _origin(facts.lacks_year, intake.calendar.year is not None),
+        _origin(facts.lacks_zone, bool(splitter.calendar.zone_name)),
+        _origin(facts.lacks_year, splitter.calendar.year is not None),
         facts.resolution_ns,
         [_encodable(note) for note in notes],
     )

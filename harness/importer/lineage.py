@@ -138,7 +138,7 @@ class Lineage:
             life.last_epochs[group], life.has_hole = epoch, False
 
     def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
-        if earlier.is_doubtful or later.is_doubtful or self._are_strangers(earlier.server, later.server):
+        if earlier.is_doubtful or later.is_doubtful or self._are_unrelated(earlier.server, later.server):
             return False
         servers = (earlier.server, later.server)
         life = self._lives[later.server]
@@ -150,7 +150,7 @@ class Lineage:
             return False
         return not self._may_be_rebuilt(earlier, life, group, epoch)
 
-    def _are_strangers(self, one: Server, other: Server) -> bool:
+    def _are_unrelated(self, one: Server, other: Server) -> bool:
         # Ids such as 1, 2, 3 are the same in every cluster, so addresses decide where both logs have some.
         addresses = [{name for name in server.peers if not name.isdigit()} for server in (one, other)]
         if all(addresses) and any(name.isdigit() for name in one.names):

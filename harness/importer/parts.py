@@ -344,9 +344,9 @@ def _release(text: str) -> str:
 class _Splitter:
     """Divides one channel into the parts of one system."""
 
-    def __init__(self, intake: Intake, log_format: LogFormat, log: Log, source: str) -> None:
+    def __init__(self, splitter: LogSplitter, log_format: LogFormat, log: Log, source: str) -> None:
         self.log_format = log_format
-        self._intake, self._log, self._source = intake, log, source
+        self._intake, self._log, self._source = splitter, log, source
         self._parts: dict[str, LogPart] = {}
         self._part: LogPart | None = None
         self._waiting: list[tuple[Record, FileFacts, HostTime | None]] = []
@@ -444,7 +444,7 @@ class _Channel:
     lines: int = 0
 
 
-class Intake:
+class LogSplitter:
     """Reads logs into `parts`.
 
     Args:

@@ -22,7 +22,7 @@ from onethrone.harness.importer import account, guess, history
 from onethrone.harness.importer.clocks import Clocks
 from onethrone.harness.importer.dates import Calendar
 from onethrone.harness.importer.history import PlacedPart, Span
-from onethrone.harness.importer.parts import Intake
+from onethrone.harness.importer.parts import LogSplitter
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import Log, Sources, open_sources
 from onethrone.harness.report import report_run
@@ -108,18 +108,18 @@ def write_history(
     if calendar.year is None:
         calendar.anchor_ns = next(filter(None, (_first_dated(log, calendar) for log in sources.logs)), None)
     with tempfile.TemporaryDirectory(prefix=".spool-", dir=folder.path) as spool, working("reading the logs") as work:
-        intake = Intake(formats, calendar, Path(spool), is_given=options.system is not None)
+        splitter = LogSplitter(formats, calendar, Path(spool), is_given=options.system is not None)
         for log in sources.logs:
             work.describe(f"reading {log.files[0].path}")
-            intake.read(log)
+            splitter.read(log)
         work.describe("writing the history")
-        ensemble = Ensemble(account.choose_parts(intake, formats))
+        ensemble = Ensemble(account.choose_parts(splitter, formats))
         clocks = Clocks(ensemble)
         parts = history.place(ensemble, clocks)
         span = (min(placed.span[0] for placed in parts), max(placed.span[1] for placed in parts))
         window = _checked(_window(options, calendar, span), span, calendar)
         imported = _imported(ensemble, clocks, parts, window)
-        imported.zone, imported.files = calendar.zone_name, account.files(intake, ensemble, sources.skipped)
+        imported.zone, imported.files = calendar.zone_name, account.files(splitter, ensemble, sources.skipped)
         imported.assumptions = list(account.assumptions(imported.files, ensemble, calendar, span[0]))
         imported.assumptions += account.doubts(imported, ensemble, calendar)
         history.write_logs(folder, ensemble, parts, window)

@@ -54,7 +54,8 @@ def test_a_leader_behind_its_quorum_is_named_with_its_system_and_those_ahead(tmp
     story.lead("n3", 1, 1, epoch_acks={"1": [0, 7], "2": [0, 7], "3": [0, 0]})
     (violation,) = violations(story, "leader-history", tmp_path)
     assert violation.servers == ["n1", "n2", "n3"]
-    assert violation.message.startswith("n3 (Theirs) leads")
+    assert violation.message.startswith("n3 leads")
+    assert violation.message.endswith("; involved: n1 (Ours), n2 (Ours) and n3 (Theirs)")
 
 
 def test_connections_that_stayed_silent_after_a_fault_are_noted(tmp_path: Path) -> None:

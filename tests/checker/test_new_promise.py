@@ -43,7 +43,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (package / "checker/promises/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
     line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
     listing.write_text(listing.read_text().replace('"promises.evidence",', f'"promises.evidence", {line}'))
-    shutil.unpack_archive(ROOT / "tests/journeys/recorded/real-system.tar.xz", folder / "recorded")
+    shutil.unpack_archive(ROOT / "tests/journeys/recorded/live-cluster.tar.xz", folder / "recorded")
     next((folder / "recorded").iterdir()).rename(folder / "old")
     return folder
 
@@ -63,14 +63,15 @@ def test_the_new_promise_is_listed(copy: Path) -> None:
 
 def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
     verdict = json.loads(output_of(copy, "check old --json --junit junit.xml", code=1))
-    assert re.fullmatch(r"Invalid: .*n\d.* led in .*term.*", verdict["headline"])
+    assert re.fullmatch(r"Invalid: .*n\d.* led in .*", verdict["headline"])
     assert {violation["severity"] for violation in verdict["results"]["few-epochs"]["violations"]} == {"high"}
     assert re.search(r'name="few-epochs"[^>]*>\s*<failure', (copy / "junit.xml").read_text())
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
     assert all(
-        text in page for text in (verdict["headline"][9:], "after the second term.", "The promise few-epochs broke")
+        text in page
+        for text in (verdict["headline"][9:], "is elected after the second", "The promise few-epochs broke")
     )
 
 

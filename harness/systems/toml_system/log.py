@@ -262,7 +262,7 @@ class PatternLogParser:
         report = self._state.report or self._initial
         if report is None:
             return
-        report = self._doubt_stranger(report)
+        report = self._doubt_unknown_leader(report)
         for vote in self._state.take_votes(all_named=self._all_named):
             if isinstance(vote, str):
                 yield from self._unknown_candidate(vote)
@@ -273,7 +273,7 @@ class PatternLogParser:
             self._last = report
             yield from self._report(replace(report, at=at))
 
-    def _doubt_stranger(self, report: StateReport) -> StateReport:
+    def _doubt_unknown_leader(self, report: StateReport) -> StateReport:
         """Rule 6."""
         if report.role != "FOLLOWING" or report.leader is None:
             return report

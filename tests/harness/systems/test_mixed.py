@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.results import Violation
 from onethrone.checker.summary import name_systems
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
@@ -253,14 +254,7 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
     assert "systems" not in check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").run
 
 
-@pytest.mark.parametrize(
-    ("text", "message"),
-    [
-        ("n1 leads, and n1 stays", "n1 (A) leads, and n1 stays"),
-        ("leaders: n1 (op 3) and n10 (op 9)", "leaders: n1 (A, op 3) and n10 (B, op 9)"),
-        ("n1.rack and n1-b and xn1 are others; n1.", "n1.rack and n1-b and xn1 are others; n1 (A)."),
-    ],
-)
-def test_the_system_stands_behind_the_first_mention_of_a_host(text: str, message: str) -> None:
-    assert name_systems(text, {"n1": "A", "n10": "B"}) == message
-    assert name_systems(text, {}) == text
+def test_the_systems_come_from_the_servers_of_a_violation_and_not_from_its_words() -> None:
+    violation = Violation("votes", text := "a voted for a leader (op 3)", [3], ["a"], [], 0)
+    assert name_systems(violation, {"a": "A", "leader": "B"}) == f"{text}; involved: a (A)"
+    assert name_systems(violation, {}) == text

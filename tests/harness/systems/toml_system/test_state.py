@@ -293,7 +293,7 @@ def test_a_leader_that_is_empty_or_nobody_leaves_the_server_without_one(tmp_path
         ({"when": 'state == "Leader"'}, "compares with the name of a field"),
         ({"when": "ismaster == true"}, "compares with the name of a field"),
         ({"when": "startswith(a, 'b')"}, "there is no function startswith()"),
-        ({"term": "a"}, "has a key 'term'; it may have when, epoch"),
+        ({"view": "a"}, "has a key 'view'; it may have when, epoch"),
         ({"when": 3}, "needs a regular expression, or a table"),
         ({}, "is empty"),
     ],

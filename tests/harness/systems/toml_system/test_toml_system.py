@@ -220,7 +220,7 @@ start = 3
 ports = [1, 70000]
 [patterns]
 leads = '(a'
-no_leader = '(?P<term>x)'
+no_leader = '(?P<view>x)'
 votes = 'v'
 [clients]
 write = "x"
@@ -238,7 +238,7 @@ unique = "always"
         "2: start: needs a string, not 3",
         "3: ports: above 0, at most 65535, not 70000",
         "5: [patterns] leads: is not a valid RE2 pattern: missing ): (a",
-        "6: [patterns] no_leader: has a group 'term'; it may have epoch",
+        "6: [patterns] no_leader: has a group 'view'; it may have epoch",
         "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
         "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
         "12: [claims] unique-leader: needs \"always\", not '10s'",
