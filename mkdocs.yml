@@ -53,7 +53,6 @@ nav:
       - incidents.md
       - api.md
       - custom-checks.md
-      - python-plug-ins.md
       - plug-ins.md
   - Reference:
       - commands.md
@@ -63,7 +62,6 @@ nav:
       - systems.md
       - system-files.md
       - history.md
-      - plug-in-api.md
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md

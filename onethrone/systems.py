@@ -4,68 +4,26 @@ A plug-in is a class with two methods (`System`).  `profile()` says what the sys
 `server(host)` says how one server runs, and how to parse its log (`ServerSpec`).  docs/plug-ins.md is the guide.
 
 Example:
-    Save this as `thing.py`, and run `onethrone run --system thing:Thing --hosts lab:3`.
+    Values compose, so a variant of a system takes a few lines.  Save this as `variant.py` in a checkout, and run
+    `onethrone run --system variant:FewFiles --hosts lab:3`.
 
     ```python
-    import re
-    from collections.abc import Iterator
+    from dataclasses import replace
 
-    from onethrone import systems
-
-
-    class ThingSettings(systems.SystemSettings, frozen=True):
-        port: systems.Port = 7000
+    from onethrone.systems import ServerSpec
+    from tests.toys.claimant import Claimant
 
 
-    class Thing:
-        Settings = ThingSettings
-
-        def __init__(self, settings: ThingSettings, ensemble: systems.Ensemble) -> None:
-            self.port, self.nodes = settings.port, ensemble.nodes
-
-        def profile(self) -> systems.Profile:
-            claims = [
-                systems.PromiseClaim("convergence", "within", bound_s=10),
-                systems.PromiseClaim("stepping-down", "within", bound_s=5),
-                systems.PromiseClaim("evidence", "reported", why="a leader does not name its voters"),
-                systems.PromiseClaim("epochs", "reported", why="a server does not report its disk"),
-            ]
-            return systems.Profile("thing", claims, systems.Timing(detect_s=2), ports=[systems.ServerPort(self.port)])
-
-        def server(self, host: str) -> systems.ServerSpec:
-            directory = self.nodes[host].directory
-            peers = [f"{node.host} {node.peer_address}:{self.port}" for node in self.nodes.values()]
-            return systems.ServerSpec(
-                identity=host,
-                command=systems.Command(("thingd", host, "peers.conf"), directory, f"{directory}/server.log"),
-                parser=lambda: ThingLog(host),
-                files={"peers.conf": "\\n".join(peers).encode()},
-                logs=["server.log"],
-            )
-
-
-    class ThingLog:
-        path = "server.log"
-
-        def __init__(self, host: str) -> None:
-            self.host = host
-
-        def parse(self, line: str) -> Iterator[systems.ServerReport]:
-            now = systems.HostTime()
-            if "starting" in line:
-                yield systems.ProcessStarted(now)
-            elif "no leader" in line:
-                yield systems.StateReport(now, "LOOKING")
-            elif match := re.search("(n[0-9]+) leads term ([0-9]+)", line):
-                leader, term = match[1], int(match[2])
-                leads = leader == self.host
-                yield systems.StateReport(now, "LEADING" if leads else "FOLLOWING", leader, term, established=leads)
+    class FewFiles(Claimant):
+        def server(self, host: str) -> ServerSpec:
+            return replace(super().server(host), wrappers=[("prlimit", "--nofile=64", "--")])
     ```
 """
 
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import (
+    CandidateTraits,
     ClientSpec,
     Command,
     Ensemble,
@@ -128,6 +86,7 @@ from onethrone.harness.workloads.interface import (
 __all__ = [
     "RAFT",
     "CandidateReport",
+    "CandidateTraits",
     "ClientError",
     "ClientNotStarted",
     "ClientSpec",

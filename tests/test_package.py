@@ -10,7 +10,6 @@ in the same way with the editable install that runs these tests.
 
 from __future__ import annotations
 
-import inspect
 import os
 import re
 import shutil
@@ -28,7 +27,6 @@ import pytest
 from packaging.requirements import Requirement
 
 import onethrone
-from onethrone import systems
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
 from tests.support.paths import ROOT, SCHEDULES
@@ -181,9 +179,9 @@ def test_the_wheel_has_the_version_the_license_and_the_readme(wheel: Path) -> No
 
 
 def test_mypy_checks_a_plug_in_against_the_types_in_the_wheel(venv: Path, tmp_path: Path) -> None:
-    (example,) = re.findall(r"```python\n(.*?)```", systems.__doc__, re.DOTALL)
+    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
     checks = 'plug_in: type[systems.System] = Thing\nsystems.StateReport(systems.HostTime(), "RULING")\n'
-    (tmp_path / "thing.py").write_text(inspect.cleandoc(f"\n{example}") + f"\n{checks}")
+    (tmp_path / "thing.py").write_text(f"{example}\n{checks}")
     mypy = [sys.executable, "-m", "mypy", "--strict", "--python-executable", str(venv / "bin/python"), "thing.py"]
     result = subprocess.run(mypy, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     (error,) = (line for line in result.stdout.splitlines() if ": error: " in line)

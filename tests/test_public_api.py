@@ -19,7 +19,11 @@ from onethrone import errors, harness, systems
 from tests.support.paths import ROOT
 
 PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
-SEAMS = ["onethrone.harness.systems.interface", "onethrone.harness.workloads.interface"]
+SEAMS = [
+    "onethrone.harness.systems.interface",
+    "onethrone.harness.systems.reports",
+    "onethrone.harness.workloads.interface",
+]
 INTERNAL_IMPORT = re.compile(r"^ *(?:from|import) (?:onethrone\.)?(?:harness|checker|nemesis|node)\b.*", re.MULTILINE)
 
 
@@ -95,7 +99,7 @@ def test_every_protocol_of_the_seams_is_public() -> None:
 
 def test_examples_toys_and_docs_import_only_public_modules() -> None:
     files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("tests/toys/*.py"), ROOT / "README.md"]
-    files += [ROOT / "docs/python-plug-ins.md", ROOT / "docs/plug-ins.md"]
+    files += [ROOT / "docs/plug-ins.md"]
     imports = {str(file): INTERNAL_IMPORT.findall(file.read_text(encoding="utf-8")) for file in files}
     assert {file: lines for file, lines in imports.items() if lines} == {}
 
@@ -110,8 +114,8 @@ def test_the_example_of_errors_is_true() -> None:
 
 
 def test_the_example_of_systems_parses_a_log_through_python_m_onethrone(tmp_path: Path) -> None:
-    (example,) = re.findall(r"```python\n(.*?)```", systems.__doc__, re.DOTALL)
-    (tmp_path / "thing.py").write_text(inspect.cleandoc(f"\n{example}"))
+    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
+    (tmp_path / "thing.py").write_text(example)
     (tmp_path / "server.log").write_text("starting\nno leader\nn1 leads term 3\n")
     for name in ("node", "harness", "click"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit('a file in the working directory was imported')\n")

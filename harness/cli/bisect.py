@@ -222,7 +222,9 @@ def _new_bisection(
 def _subject(profile: Profile) -> str:
     """Whose releases are searched: the system's, or with a lease those of the candidates' library."""
     release = profile.settings.get("version")
-    return next((library for library, used in profile.libraries.items() if used == release), profile.name)
+    return next(
+        (library for library, used in profile.candidate_traits.libraries.items() if used == release), profile.name
+    )
 
 
 def _with_limits(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:

@@ -194,7 +194,11 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
     """The number of hosts for a store and its candidates; 0 for a system without a lease.  Raises UsageError."""
-    return registry.create(system, settings, Ensemble({})).profile().usual_hosts if registry.is_lease(system) else 0
+    return (
+        registry.create(system, settings, Ensemble({})).profile().candidate_traits.usual_hosts
+        if registry.is_lease(system)
+        else 0
+    )
 
 
 def time_limit_s(plan: Plan, system: System) -> float:

@@ -72,7 +72,7 @@ def run_value(
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
         **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
-        **({"libraries": dict(profile.libraries)} if profile.libraries else {}),
+        **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
         "unjudged": [promise for promise in reported if not catalog.is_opt_in(promise)],
         **({"claimed": claimed} if claimed else {}),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,

@@ -36,7 +36,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.intake import EVENTS, PULSES, Intake
+from onethrone.harness.runs.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
@@ -235,7 +235,7 @@ class Deployment:
         for host, injector in self._injectors.items():
             injector.tail(EVENTS, self._log_path(host))
             if heartbeat := self._servers[host].heartbeat:
-                injector.tail(PULSES, f"{self._directory}/{heartbeat.path}")
+                injector.tail(HEARTBEATS, f"{self._directory}/{heartbeat.path}")
 
     def _log_path(self, host: str) -> str:
         return f"{self._directory}/{self.intake.parsers[host].path}"
@@ -419,7 +419,7 @@ class Deployment:
         offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], self._folders[host], path, log_tails)}
         if heartbeat := self._servers[host].heartbeat:
             self._folders[host].run(f'rm -f "$1"/{shlex.quote(heartbeat.path)}')
-            offsets[PULSES] = (0, 0)
+            offsets[HEARTBEATS] = (0, 0)
         self._upload_files(host)
         for release in list(self._releases.values())[1:]:
             self._stage_on(host, release)
@@ -429,7 +429,7 @@ class Deployment:
         ).expect()
 
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
-        if stream == PULSES:
+        if stream == HEARTBEATS:
             self._monitor.saw_act(host)
         else:
             self.intake.on_lines(host, lines)

@@ -52,7 +52,7 @@ LOG = logging.getLogger(__name__)
 
 EVENTS = "events"
 """The name of the stream that carries a server's log."""
-PULSES = "pulses"
+HEARTBEATS = "heartbeats"
 """The name of the stream that shows that a candidate still acts (`ServerSpec.heartbeat`)."""
 
 UNREADABLE_MAX = 1000

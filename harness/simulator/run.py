@@ -30,7 +30,7 @@ from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import TooManySteps, World
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.systems.onethrone import EVENT_LINES, Onethrone
+from onethrone.harness.systems.onethrone_system import EVENT_LINES, Onethrone
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.schedule import Schedule, ScheduleError

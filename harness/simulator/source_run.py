@@ -25,7 +25,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.onethrone import EVENT_LINES
+from onethrone.harness.systems.onethrone_system import EVENT_LINES
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule

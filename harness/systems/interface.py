@@ -267,6 +267,23 @@ class ClientSpec:
     leader_reads: bool = False
 
 
+@dataclass(frozen=True, kw_only=True)
+class CandidateTraits:
+    """What the candidates for a lease have in common.
+
+    Attributes:
+        first_act_s: Maximum seconds from the start of the candidates to the first act.
+        prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
+        libraries: The candidates' programs and packages, each with its release or "".
+        usual_hosts: The number of hosts for the store and the candidates, if the user names none.
+    """
+
+    first_act_s: float = 0.0
+    prints_acts: bool = True
+    libraries: Mapping[str, str] = field(default_factory=dict)
+    usual_hosts: int = 0
+
+
 @dataclass(frozen=True)
 class Profile:
     """What a system promises, and what else holds for all its servers.  It depends on the ensemble and the settings.
@@ -289,10 +306,7 @@ class Profile:
         systems: In a mixed ensemble, the title of each host's system.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
-        first_act_s: Maximum seconds from the start of the candidates to the first act.
-        prints_acts: Whether they print the word ACT.  If not, a pattern or a probe finds their acts.
-        libraries: The candidates' programs and packages, each with its release or "".
-        usual_hosts: The number of hosts for the store and the candidates, if the user names none.
+        candidate_traits: What else the harness has to know about them.
     """
 
     name: str
@@ -311,10 +325,7 @@ class Profile:
     systems: Mapping[str, str] = field(default_factory=dict)
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    first_act_s: float = 0.0
-    prints_acts: bool = True
-    libraries: Mapping[str, str] = field(default_factory=dict)
-    usual_hosts: int = 0
+    candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
 
     @property
     def election(self) -> ElectionKind:

@@ -1,11 +1,12 @@
-"""Finds a system's plug-in: by an entry point in the group `onethrone.systems`, in the catalog, by class, or by file.
+"""Finds a system's plug-in: by its name, by its class, or by its file.
 
-    create("zookeeper", settings, ensemble)          an installed plug-in
+    create("zookeeper", settings, ensemble)          built in, or an entry point in the group `onethrone.systems`
     create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb.toml`
     create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
     create("./thing.toml", ...)                      a TOML system (`harness.systems.toml_system`)
 
-In a checkout the entry points are also read from pyproject.toml, so a new one works without reinstalling.
+A built-in system is not registered anywhere.  The system `my-store` is the class `MyStore` in `my_store_system.py` of
+this package, or in `my_store/system.py` if it has several files.  The case of the class's name does not matter.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ import importlib
 import importlib.machinery
 import importlib.metadata
 import importlib.util
+import inspect
 import os
 import sys
-import tomllib
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -36,28 +37,39 @@ DEFAULT = "onethrone"
 CATALOG = Path(__file__).with_name("catalog")
 _LEASE = "onethrone.harness.systems.lease.system"
 """Imported by name, like any plug-in, because it looks up its store here."""
-_PACKAGE = Path(__file__).parents[1]
+_FILE_LOADERS = ("lease", "toml_system")
+"""The folders whose `system.py` builds plug-ins from files, and is none itself."""
 
 
 @cache
-def _entry_points() -> dict[str, str]:
-    """`MODULE:CLASS` of each installed system, by name."""
+def _built_ins() -> dict[str, str]:
+    """The module of each built-in system, by name."""
+    package = Path(__file__).parent
+    modules = {file.stem.removesuffix("_system"): file.stem for file in package.glob("*_system.py")}
+    modules |= {file.parent.name: f"{file.parent.name}.system" for file in package.glob("*/system.py")}
+    return {
+        name.replace("_", "-"): f"{__package__}.{module}"
+        for name, module in modules.items()
+        if name not in _FILE_LOADERS
+    }
+
+
+@cache
+def _plug_ins() -> dict[str, str]:
+    """`MODULE:CLASS` of each installed system in Python, by name.  No package can take the place of a built-in one."""
     targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=GROUP)}
-    if _PACKAGE.is_symlink():  # only in a checkout; site-packages may hold somebody else's pyproject.toml
-        project = tomllib.loads((_PACKAGE.parents[1] / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-        targets |= project["entry-points"][GROUP]
-    return targets
+    return targets | {name: f"{module}:{name.title().replace('-', '')}" for name, module in _built_ins().items()}
 
 
 @cache
 def _catalog() -> dict[str, Path]:
     """The file of each system of the catalog, by name.  An installed plug-in of the same name takes its place."""
-    return {file.stem: file for file in CATALOG.glob(f"*{FILE}") if file.stem not in _entry_points()}
+    return {file.stem: file for file in CATALOG.glob(f"*{FILE}") if file.stem not in _plug_ins()}
 
 
 def names() -> tuple[str, ...]:
     """The names of all installed systems, including those of the catalog."""
-    return tuple(sorted({*_entry_points(), *_catalog()}))
+    return tuple(sorted({*_plug_ins(), *_catalog()}))
 
 
 def in_catalog(name: str) -> bool:
@@ -123,7 +135,7 @@ def load(name: str) -> type[System]:
         from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
 
         return load_class(file)
-    target = name if ":" in name else _entry_points().get(name)
+    target = name if ":" in name else _plug_ins().get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"there is no {name!r} (did you mean the file {name}{FILE}?)")
     if target is None:
@@ -137,9 +149,13 @@ def load(name: str) -> type[System]:
         allow_imports(module, Path.cwd())
     with conformance.user_code(f"importing {name!r}", module):
         try:
-            plug_in: type[System] | None = getattr(importlib.import_module(module), attribute, None)
+            imported = importlib.import_module(module)
         except ImportError as error:
             raise UsageError(f"{name!r} cannot be imported: {error}") from None
+    if name in _built_ins():
+        classes = {own.lower(): own for own, _ in inspect.getmembers(imported, inspect.isclass)}
+        attribute = classes.get(attribute.lower(), attribute)
+    plug_in: type[System] | None = getattr(imported, attribute, None)
     if not isinstance(plug_in, type):
         raise UsageError(f"{name!r} is not a system: {module} has no class {attribute!r}")
     conformance.check_class(name, plug_in)
@@ -194,7 +210,7 @@ def is_simulated(name: str) -> bool:
     The name may come from an untrusted run, so only installed systems are loaded.
     """
     try:
-        return name in _entry_points() and create(name, None, Ensemble({})).profile().features.simulated
+        return name in _plug_ins() and create(name, None, Ensemble({})).profile().features.simulated
     except UsageError:
         return False
 
@@ -213,7 +229,7 @@ def log_formats() -> tuple[LogFormat, ...]:
     from onethrone.harness.systems.toml_system.log_format import built_in  # RE2 is slow to import
 
     formats: list[LogFormat] = []
-    for name in sorted(_entry_points()):
+    for name in sorted(_plug_ins()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
                 formats.append(plug_in.log_format())

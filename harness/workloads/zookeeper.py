@@ -32,7 +32,7 @@ import time
 from dataclasses import dataclass
 from types import TracebackType
 
-from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
+from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
 
 CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, -11
@@ -63,7 +63,6 @@ _SURELY_NOT_DONE = frozenset({-5, -6, -8, NO_NODE, -102, NODE_EXISTS, -112, -114
 
 PING_XID, WATCH_XID = -2, -1
 REPLY_BYTES_MAX = 64 << 20
-FOUR_LETTER_BYTES_MAX = 1 << 20
 _OPEN_ACL = struct.pack(">ii", 1, 31) + struct.pack(">i5si6s", 5, b"world", 6, b"anyone")
 
 
@@ -234,33 +233,6 @@ class ZooKeeperClient(ClientSession):
             return _read_buffer(reply, 0)[0]
         except (struct.error, ValueError) as error:
             raise self._fail(f"an answer that cannot be read: {error}") from None
-
-
-def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0) -> str:
-    """Send `word` ("ruok", "srvr", "mntr") and return the whole answer.  Takes ownership of `connection`.
-
-    Raises `OperationFailed` when the answer does not end in time, or the connection is lost.
-    """
-    deadline = time.monotonic() + deadline_s
-    response = bytearray()
-    try:
-        connection.settimeout(deadline_s)
-        connection.sendall(word.encode("ascii"))
-        while True:
-            remaining_s = deadline - time.monotonic()
-            if remaining_s <= 0 or len(response) > FOUR_LETTER_BYTES_MAX:
-                raise OperationFailed(f"{word}: no end of the answer after {deadline_s} s and {len(response)} bytes")
-            connection.settimeout(remaining_s)
-            data = connection.recv(65536)
-            if not data:
-                return response.decode("utf-8", "replace")
-            response += data
-    except (OSError, EOFError) as error:
-        if response.endswith((b"\n", b"imok")):  # ZooKeeper closes at once after its answer, now and then with a reset
-            return response.decode("utf-8", "replace")
-        raise OperationFailed(f"{word}: {describe_error(error)}") from None
-    finally:
-        disconnect(connection)
 
 
 def _string(text: str) -> bytes:

@@ -92,12 +92,6 @@ def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
     return b"".join([_PING_SESSION.pack(session, timeout_ms) for session, timeout_ms in sessions.items()])
 
 
-def decode_ping_sessions(data: Optional[bytes]) -> Dict[int, int]:
-    if data is None or len(data) % 12:
-        raise WireError("PING: data of %s bytes is no list of sessions" % (None if data is None else len(data)))
-    return dict(_PING_SESSION.iter_unpack(data))
-
-
 # ---- transactions and requests -----------------------------------------------------------------------------------
 
 

@@ -18,9 +18,10 @@ import pytest
 
 from onethrone.harness.common.pyz import build
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
-from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.nemesis.injector import capabilities, linux
 from tests.support.addresses import network
+from tests.support.four_letter_words import four_letter_word
 
 DEADLINE_S = 90.0
 

@@ -190,11 +190,11 @@ def test_a_follower_reports_to_its_leader_whose_sessions_live() -> None:
     probe.step(ClientRequest(6, 1, packets.CREATE_SESSION, packets.encode_int32(6000), 0))
     probe.step(ClientRequest(6, 2, packets.CREATE, b"", 0))
     answer = probe.packets(conn, probe.packet(conn, PING, 0))[0]
-    assert packets.decode_ping_sessions(answer.data) == {5: 4000, 6: 6000}
+    assert answer.data == packets.encode_ping_sessions({5: 4000, 6: 6000})
     for session in (5, 7):
         probe.step(ClientRequest(session, 3, packets.CLOSE_SESSION, b"", 0))
     answer = probe.packets(conn, probe.packet(conn, PING, 0))[0]
-    assert packets.decode_ping_sessions(answer.data) == {6: 6000}
+    assert answer.data == packets.encode_ping_sessions({6: 6000})
 
 
 def test_requests_that_wait_for_the_leader_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

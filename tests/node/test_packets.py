@@ -53,11 +53,7 @@ def test_create_txn_has_the_bytes_of_zookeeper() -> None:
 def test_ping_sessions_are_twelve_bytes_each_and_never_null() -> None:
     data = bytes.fromhex("0100000000000001 00000fa0")
     assert packets.encode_ping_sessions({0x0100000000000001: 4000}) == data
-    assert packets.decode_ping_sessions(data) == {0x0100000000000001: 4000}
     assert packets.encode_ping_sessions({}) == b""
-    for bad in (None, b"x"):
-        with pytest.raises(WireError, match="PING"):
-            packets.decode_ping_sessions(bad)
 
 
 def test_snapshot_of_an_empty_tree_is_its_root() -> None:
@@ -160,7 +156,7 @@ def test_a_request_comes_back(session: int, cxid: int, type_: int, payload: byte
 
 
 DECODERS: list[Callable[[bytes], Any]] = [
-    packets.decode_learner_info, packets.decode_int32, packets.decode_ping_sessions, packets.decode_txn,
+    packets.decode_learner_info, packets.decode_int32, packets.decode_txn,
     packets.decode_request, packets.decode_create_txn, packets.decode_error_txn, packets.decode_snapshot,
     packets.decode_connect_request, packets.decode_request_header, packets.decode_create_request, packets.decode_path,
 ]  # fmt: skip

@@ -27,8 +27,9 @@ from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, Syst
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, StateReport
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError, SocketLike
-from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support import addresses
+from tests.support.four_letter_words import four_letter_word
 
 SETTINGS = ZooKeeperSettings(
     tick_ms=500, init_limit=10, sync_limit=8, client_port=22181, quorum_port=22888, election_port=23888

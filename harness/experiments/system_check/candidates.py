@@ -12,7 +12,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.findings import Finding
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems.interface import Profile
@@ -29,7 +29,13 @@ def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -
         quotes = tuple(line.removeprefix("| ") for line in rest if line.startswith("|"))
         remedy = " ".join(line for line in rest if not line.startswith("|") and not line.endswith(":"))
         yield Finding(
-            "Start", "problem", "ended-early" if trial.began(ops) else "no-start", "the run", message, remedy, quotes
+            "Start",
+            "problem",
+            "ended-early" if smoke_run.began(ops) else "no-start",
+            "the run",
+            message,
+            remedy,
+            quotes,
         )
         return
     for host in profile.candidates:
@@ -62,7 +68,7 @@ def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterato
 
 
 def _check_takeover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
-    subject, kill = "takeover after a kill", trial.fault_op(ops, trial.KILL, "start")
+    subject, kill = "takeover after a kill", smoke_run.fault_op(ops, smoke_run.KILL, "start")
     if kill is None or kill.type != "ok":
         return Finding("Times", "note", "failover-unmeasured", subject, "not measured: the kill did not take effect")
     (killed, *_) = kill.value["hosts"]
@@ -73,7 +79,7 @@ def _check_takeover(ops: Sequence[Op], lease: LeaseTerms) -> Finding:
     if successor is None:
         remedy = "Do the others compete for the same lock? Is the lease longer than you stated?"
         return Finding("Times", "problem", "no-failover", subject, f"no other candidate followed {killed}", remedy)
-    return trial.against_bound(subject, (successor.time - kill.time) / 1e9, lease.takeover_s, "the bound")
+    return smoke_run.against_bound(subject, (successor.time - kill.time) / 1e9, lease.takeover_s, "the bound")
 
 
 def _check_promises(verdict: Verdict) -> Iterator[Finding]:

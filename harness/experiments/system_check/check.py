@@ -17,7 +17,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import exit_codes, files
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import read_rounds
-from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.candidates import check_candidates
 from onethrone.harness.experiments.system_check.findings import Finding, format_findings
 from onethrone.harness.experiments.system_check.logs import ExplainedLine, LogCheck, Logs
@@ -100,7 +100,7 @@ def on_logs(system: System, nodes: Nodes, logs: Logs) -> SystemCheck:
 
 def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck, RunOutcome]:
     """Check the plan's system in a short run.  Raises UsageError if that cannot begin."""
-    outcome = trial.run_trial(plan, results, progress)
+    outcome = smoke_run.run(plan, results, progress)
     folder, ops = outcome.folder.path, list(history.read(outcome.folder.path))
     nodes = nodes_of_run(folder)
     system = system_on(plan, nodes)
@@ -108,26 +108,26 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         return _of_candidates(ops, outcome, system), outcome
     log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
     findings = list(log_check.findings())
-    if not trial.began(ops):
+    if not smoke_run.began(ops):
         ran = all(op.value.get("asked") for op in ops if op.f == "stopped")  # else the patterns are not to blame
-        findings = [*_failed_start(outcome, ops, log_check, trial.start_limit_s(plan)), *(findings if ran else ())]
+        findings = [*_failed_start(outcome, ops, log_check, smoke_run.start_limit_s(plan)), *(findings if ran else ())]
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
     else:
         rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
-        findings += trial.check_clients(ops, list(nodes)) if system.profile().clients else ()
-        findings += trial.check_commands(ops, system)
-        findings += trial.check_times(ops, rounds, outcome.verdict, system.profile())
-        findings += trial.check_promises(ops, outcome.verdict, explain.claim_needs(system))
+        findings += smoke_run.check_clients(ops, list(nodes)) if system.profile().clients else ()
+        findings += smoke_run.check_commands(ops, system)
+        findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile())
+        findings += smoke_run.check_promises(ops, outcome.verdict, explain.claim_needs(system))
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
-    judged = trial.began(ops) or outcome.interrupted or outcome.repair
+    judged = smoke_run.began(ops) or outcome.interrupted or outcome.repair
     return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome
 
 
 def _of_candidates(ops: Sequence[history.Op], outcome: RunOutcome, system: System) -> SystemCheck:
     findings = list(check_candidates(ops, outcome, system.profile()))
     exit_code = exit_codes.UNKNOWN if any(finding.level == "problem" for finding in findings) else exit_codes.VALID
-    if outcome.interrupted or outcome.repair or (trial.began(ops) and (outcome.failure or outcome.valid is False)):
+    if outcome.interrupted or outcome.repair or (smoke_run.began(ops) and (outcome.failure or outcome.valid is False)):
         exit_code = outcome.exit_code
     return SystemCheck(servers={}, findings=findings, exit_code=exit_code, run=str(outcome.folder.path))
 

@@ -19,7 +19,7 @@ from onethrone.harness.hosts.provision.linux import PATH
 
 
 class ContainersProvisioner(LabProvisioner):
-    """See `base.Provisioner`, and `base.SupportsBuild`."""
+    """See `interface.Provisioner`, and `interface.SupportsBuild`."""
 
     scheme = "containers"
     tools: tuple[MissingTool, ...] = (
@@ -48,7 +48,7 @@ class ContainersProvisioner(LabProvisioner):
         return Recipe.parse(text)
 
     def pending_build(self, spec: HostSpec) -> str:
-        """See `base.SupportsBuild`."""
+        """See `interface.SupportsBuild`."""
         recipe = self.recipe(spec.image)
         return "" if recipe.is_built else f"building the image {recipe.name}, once; that takes some minutes"
 

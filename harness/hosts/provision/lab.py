@@ -3,7 +3,7 @@
     with Lab.up(3) as lab:
         subprocess.run(["ssh", "-F", lab.ssh_config, "n1", "hostname"])
 
-`LabProvisioner` is the lab behind the seam (`base.Provisioner`), under the scheme "lab".  This module starts a lab's
+`LabProvisioner` is the lab behind the seam (a `Provisioner`), under the scheme "lab".  This module starts a lab's
 supervisor, writes the hosts' files, finds labs among the processes and ends them.  What a host is made of, and why
 nothing is left behind, is explained in `supervisor`.
 """
@@ -251,7 +251,7 @@ def _sweep(directory: Path) -> None:
 
 
 class LabProvisioner:
-    """See `base.Provisioner`."""
+    """See `interface.Provisioner`."""
 
     scheme = "lab"
     tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "each host's login", "openssh-server"))

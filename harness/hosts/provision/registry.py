@@ -3,7 +3,7 @@
     parse("lab:5")                              a scheme and what it makes of the rest
     parse("n1,n2,n3", Path("ssh_config"))       names without a scheme: hosts that exist
 
-An entry point of the group `onethrone.hosts` has the name of a scheme, and is an instance of a `base.Provisioner`:
+An entry point of the group `onethrone.hosts` has the name of a scheme, and is an instance of a `interface.Provisioner`:
 
     [project.entry-points."onethrone.hosts"]
     toy = "toy_hosts:PROVISIONER"
@@ -116,8 +116,7 @@ def _load(entry: EntryPoint) -> Provisioner:
     if lacking := [name for name in _REQUIRED if not hasattr(loaded, name)]:
         raise UsageError(
             f"{entry.value} is not a provisioner: it has no {', '.join(lacking)}",
-            remedy="See `onethrone.hosts.Provisioner`.  Since 0.3, `missing` is `missing_tools`, and the argument "
-            "`standing` of `up` is `persistent`.",
+            remedy="See `onethrone.hosts.Provisioner`.",
         )
     if loaded.scheme != entry.name:
         raise UsageError(

@@ -15,7 +15,7 @@ from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, Missing
 
 
 class SshConfigProvisioner:
-    """See `base.Provisioner`.  It makes nothing, so there is nothing to end."""
+    """See `interface.Provisioner`.  It makes nothing, so there is nothing to end."""
 
     scheme = "ssh"
 

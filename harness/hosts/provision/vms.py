@@ -13,7 +13,7 @@ from onethrone.harness.hosts.provision.lab import TOOLS
 
 
 class VmsProvisioner(ContainersProvisioner):
-    """See `base.Provisioner`, and `base.SupportsBuild`."""
+    """See `interface.Provisioner`, and `interface.SupportsBuild`."""
 
     scheme = "vms"
     engine = ()

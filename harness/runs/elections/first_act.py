@@ -62,8 +62,10 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
 
     while not monitor.wait(lambda _: bool(monitor.acting()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
         output = {host: deployment.output(host) for host in hosts}
-        is_late = time.monotonic() - started >= profile.first_act_s
-        is_hopeless = profile.prints_acts and len(_near_misses(output)) == 1  # if all do, it may be "waiting to ACT"
+        is_late = time.monotonic() - started >= profile.candidate_traits.first_act_s
+        is_hopeless = (
+            profile.candidate_traits.prints_acts and len(_near_misses(output)) == 1
+        )  # if all do, it may be "waiting to ACT"
         if (is_late or is_hopeless) and not monitor.acting():
             raise _silence(output, profile, logs)
     if not (monitor.acting() or is_refused(monitor)):
@@ -99,7 +101,7 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
 
 
 def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -> NoAct:
-    if profile.prints_acts and (host := next(iter(_near_misses(output)), "")):
+    if profile.candidate_traits.prints_acts and (host := next(iter(_near_misses(output)), "")):
         remedy = (
             f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
         )
@@ -108,12 +110,14 @@ def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -
     host = max(output, key=lambda name: len(output[name]))
     if profile.lease and profile.lease.probed:
         remedy = "The probe must exit with 0 on the host that acts."
-    elif profile.prints_acts:
+    elif profile.candidate_traits.prints_acts:
         remedy = f"{_CONTRACT}\n  It must flush each line. It finds the store's address in ONETHRONE_STORE."
     else:
         remedy = "[patterns] act must match a line that the leader prints again and again."
     remedy += " If it only needs more time, set boot_s in a system file."
-    return _error(f"no candidate acted within {profile.first_act_s:g} s", host, output[host], remedy, logs)
+    return _error(
+        f"no candidate acted within {profile.candidate_traits.first_act_s:g} s", host, output[host], remedy, logs
+    )
 
 
 def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str) -> NoAct:

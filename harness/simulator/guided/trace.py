@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from onethrone.harness.simulator.world import World
-from onethrone.harness.systems.onethrone import EVENT_LINES
+from onethrone.harness.systems.onethrone_system import EVENT_LINES
 
 EVENTS = {event: lines[0] for lines, event in {lines: event for event, lines in reversed(EVENT_LINES.items())}.items()}
 """The events that faults can wait for, each under its first name, with the texts that its report holds."""

@@ -51,8 +51,8 @@ FIRST_ACTS = 3
 RECORD_EVERY_NS = 30 * SECOND
 PACE_GAPS = 16
 """Number of recent gaps between acts that show a candidate's pace."""
-PULSE_NS = SECOND // 10
-"""Minimum time between two pulses, which tell the controller that the candidate still acts."""
+HEARTBEAT_NS = SECOND // 10
+"""Minimum time between two heartbeats, which tell the controller that the candidate still acts."""
 
 BURST_GAP_NS = SECOND // 500
 """Lines that arrive closer together than this are one burst."""

@@ -80,7 +80,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
         # Whether its clock can be skewed shows only once it runs (`clocks_on_host`).
         unsupported_faults={"cut-clients": _NO_CLIENTS},
         unwrap=acts.unwrap,
-        heartbeat=Heartbeat(candidate_on_host.PULSES, candidate_on_host.FLUSH),
+        heartbeat=Heartbeat(candidate_on_host.HEARTBEATS, candidate_on_host.FLUSH),
     )
 
 

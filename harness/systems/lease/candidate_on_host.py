@@ -59,7 +59,7 @@ else:
     import clocks_on_host as clocks
     import commands_on_host as common
 
-PULSES = "pulses"
+HEARTBEATS = "heartbeats"
 """A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
 FLUSH = "flush"
 """The controller creates this file to have the latest act recorded now.  The reader then removes it."""
@@ -250,16 +250,16 @@ def open_lock(commands: common.Commands) -> int:
     return os.open(os.path.join(commands.base, KEEPERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
 
 
-def open_pulses(commands: common.Commands) -> int:
-    return os.open(os.path.join(commands.base, PULSES), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+def open_heartbeats(commands: common.Commands) -> int:
+    return os.open(os.path.join(commands.base, HEARTBEATS), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
 
 
 def await_reader(commands: common.Commands) -> bool:
     """Rule 5.  False if the reader has not started in time."""
-    with open(open_pulses(commands), "ab") as pulses:
+    with open(open_heartbeats(commands), "ab") as heartbeats:
         for _ in rounds(READER_START_S):
             try:
-                os.lockf(pulses.fileno(), os.F_TEST, 0)
+                os.lockf(heartbeats.fileno(), os.F_TEST, 0)
             except (BlockingIOError, PermissionError):
                 return True
     return False
@@ -380,12 +380,12 @@ class Reader:
         self._commands = commands
         self._contract = acts.Contract(config["patterns"])
         self._folder = acts.Folder(self._record, config["lease_s"])
-        self._dater = acts.Dater(self._folder, self._record, self._pulse)
+        self._dater = acts.Dater(self._folder, self._record, self._heartbeat)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
         self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), TerminalSource()]
-        self._pulses = open_pulses(commands)
-        os.lockf(self._pulses, os.F_LOCK, 0)
-        self._pulse_ns = 0
+        self._heartbeats = open_heartbeats(commands)
+        os.lockf(self._heartbeats, os.F_LOCK, 0)
+        self._heartbeat_ns = 0
         self._flush_path = os.path.join(commands.base, FLUSH)
         self._output: list[bytes] = []
         self._size = os.fstat(1).st_size
@@ -452,7 +452,7 @@ class Reader:
         if "started" in message:
             self._dater.start(message["at_ns"])
             self._started.set()
-            self._unchecked_clock = (message["started"], clock) if clock and not self._pulse_ns else None
+            self._unchecked_clock = (message["started"], clock) if clock and not self._heartbeat_ns else None
 
     def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
         text = acts.plain(line.decode("utf-8", "replace"))
@@ -510,7 +510,7 @@ class Reader:
             return
         until_ns = time.monotonic_ns()
         self._folder.add(acts.Event("act", since_ns, until_ns, token))
-        self._pulse(until_ns)
+        self._heartbeat(until_ns)
 
     # ---- output ------------------------------------------------------------------------------------------------------
 
@@ -538,13 +538,13 @@ class Reader:
         while data:
             data = data[os.write(1, data) :]
 
-    def _pulse(self, acted_ns: int) -> None:
-        if acted_ns - self._pulse_ns >= acts.PULSE_NS:
-            self._pulse_ns = acted_ns
+    def _heartbeat(self, acted_ns: int) -> None:
+        if acted_ns - self._heartbeat_ns >= acts.HEARTBEAT_NS:
+            self._heartbeat_ns = acted_ns
             if self._unchecked_clock is not None:
                 self._check_clock(*self._unchecked_clock)
             self._write()  # first the acts themselves
-            os.write(self._pulses, b"\n")
+            os.write(self._heartbeats, b"\n")
 
     def _check_clock(self, group: int, path: str) -> None:
         self._unchecked_clock = None

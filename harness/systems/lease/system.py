@@ -29,6 +29,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import (
     BOOT_BOUND_S,
+    CandidateTraits,
     Ensemble,
     Features,
     Profile,
@@ -130,14 +131,20 @@ class LeaseSystem:
             client_port=self.store.table.port or 0,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             lease=terms,
+            candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
+            candidate_traits=self._traits(terms),
+        )
+
+    def _traits(self, terms: LeaseTerms) -> CandidateTraits:
+        file = self.file
+        return CandidateTraits(
+            first_act_s=file.boot_s or max(FIRST_PROBED_ACT_S if terms.probed else FIRST_ACT_S, 2 * terms.duration_s),
+            prints_acts=not (terms.probed or file.patterns.act),
             libraries={
                 program.pypi.partition("[")[0].lower() or program.name: program.version
                 for program in programs.needed(file.programs.values(), file.start, file.user)
             },
             usual_hosts=file.store_count + CANDIDATES,
-            candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
-            prints_acts=not (terms.probed or file.patterns.act),
-            first_act_s=file.boot_s or max(FIRST_PROBED_ACT_S if terms.probed else FIRST_ACT_S, 2 * terms.duration_s),
         )
 
     def _terms(self) -> tuple[LeaseTerms, str]:

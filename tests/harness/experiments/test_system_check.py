@@ -13,7 +13,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.experiments.failover.rounds import Round
-from onethrone.harness.experiments.system_check import trial
+from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.findings import Finding
 from onethrone.harness.systems import explain, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, System, Timing
@@ -193,7 +193,7 @@ def thing(text: str = THING) -> System:
 
 def test_the_schedule_asks_a_leader_to_step_down_only_if_it_can() -> None:
     for text, kinds in ((THING, ["kill", "partition", "step-down"]), (POLLED, ["kill", "partition"])):
-        schedule = schedules.parse(trial.schedule_for(thing(text), HOSTS).to_json())
+        schedule = schedules.parse(smoke_run.schedule_for(thing(text), HOSTS).to_json())
         assert [fault.kind for fault in schedule.faults] == kinds
 
 
@@ -227,7 +227,7 @@ def test_each_operation_of_a_client_is_checked(changes: dict[str, Any], problems
     ops: list[Op] = []
     for f, outcome, value in steps:
         ops += [Op(0, 0, 1, "invoke", f, value, server="n1"), Op(0, 0, 1, outcome, f, value, server="n1")]
-    assert problems_of(trial.check_clients(ops, ["n1"])) == problems
+    assert problems_of(smoke_run.check_clients(ops, ["n1"])) == problems
 
 
 @pytest.mark.parametrize(
@@ -235,7 +235,7 @@ def test_each_operation_of_a_client_is_checked(changes: dict[str, Any], problems
     [("ok", "LOOKING", "steps-down"), ("ok", "LEADING", "step-down-ignored"), ("fail", "LEADING", "step-down-fails")],
 )
 def test_a_request_to_step_down_is_checked_by_its_effect(outcome: Any, role: str, code: str) -> None:
-    fault = {"fault": trial.STEP_DOWN, "step": "start", "hosts": ["n1"], "evidence": {"n1": {"answer": "done"}}}
+    fault = {"fault": smoke_run.STEP_DOWN, "step": "start", "hosts": ["n1"], "evidence": {"n1": {"answer": "done"}}}
     ops = [
         Op(0, 0, "controller", "info", "run", {"ensemble": {"n1": {"sid": 1}}}),
         Op(1, 0, "n1", "info", "state", {"role": "LEADING", "epoch": 3}),
@@ -243,7 +243,7 @@ def test_a_request_to_step_down_is_checked_by_its_effect(outcome: Any, role: str
         Op(3, 0, "nemesis", outcome, "step-down", fault),
         Op(4, 0, "n1", "info", "state", {"role": role, "epoch": 3}),
     ]
-    assert [finding.code for finding in trial.check_commands(ops, thing())] == [code]
+    assert [finding.code for finding in smoke_run.check_commands(ops, thing())] == [code]
 
 
 def test_each_promise_is_judged_or_says_why_not() -> None:
@@ -258,7 +258,7 @@ def test_each_promise_is_judged_or_says_why_not() -> None:
     ]
     needs = explain.claim_needs(thing(POLLED))
     ops, verdict = [Op(0, 0, "controller", "info", "run", run)], Verdict(True, "", [], results, [], {}, {})
-    findings = list(trial.check_promises(ops, verdict, needs))
+    findings = list(smoke_run.check_promises(ops, verdict, needs))
     assert [one.code for one in findings] == ["held", "not-claimed", "not-claimed", "could-claim", "cannot-judge"]
     assert "needs [clients]" in findings[2].message
     assert 'convergence = "10s"' in findings[3].remedy
@@ -267,14 +267,14 @@ def test_each_promise_is_judged_or_says_why_not() -> None:
 @pytest.mark.parametrize(
     ("fault", "outcome", "code"),
     [
-        (trial.KILL, "no leader", "no-failover"),
-        (trial.KILL, "led", "detect-too-short"),
-        (trial.CUT, "no leader", "detect-too-short"),
+        (smoke_run.KILL, "no leader", "no-failover"),
+        (smoke_run.KILL, "led", "detect-too-short"),
+        (smoke_run.CUT, "no leader", "detect-too-short"),
     ],
 )
 def test_a_first_failover_that_fails_points_to_learners(fault: str, outcome: Any, code: str) -> None:
     rounds, verdict = [Round(outcome, "run", 2.0, 20_000, fault=fault)], Verdict(True, "", [], [], [], {}, {})
-    (finding,) = trial.check_times([], rounds, verdict, Profile("thing", (), Timing(detect_s=1)))
+    (finding,) = smoke_run.check_times([], rounds, verdict, Profile("thing", (), Timing(detect_s=1)))
     assert (finding.code, "learner" in finding.remedy) == (code, code == "no-failover")
 
 

@@ -14,7 +14,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, PromiseClaim, Timing
-from onethrone.harness.systems.onethrone import Onethrone
+from onethrone.harness.systems.onethrone_system import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 

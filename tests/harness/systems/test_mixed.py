@@ -30,7 +30,7 @@ from onethrone.harness.systems.interface import (
     ServerPort,
     Timing,
 )
-from onethrone.harness.systems.onethrone import Onethrone
+from onethrone.harness.systems.onethrone_system import Onethrone
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import HISTORIES

@@ -12,7 +12,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.systems import conformance, registry
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.systems.onethrone import Onethrone, OnethroneEvents
+from onethrone.harness.systems.onethrone_system import Onethrone, OnethroneEvents
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT

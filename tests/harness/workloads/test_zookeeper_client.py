@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown
-from onethrone.harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient, four_letter_word
+from onethrone.harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient
+from tests.support.four_letter_words import four_letter_word
 
 Pair = tuple[socket.socket, socket.socket]
 CONNECTED = struct.pack(">iiqi16s?", 0, 6000, 77, 16, bytes(16), False)

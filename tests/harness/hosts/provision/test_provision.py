@@ -174,15 +174,14 @@ def test_a_package_that_cannot_be_loaded_is_named(toy: Path) -> None:
         registry.parse("broken:2")
 
 
-def test_a_provisioner_for_0_2_is_refused_with_the_new_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_provisioner_that_lacks_a_method_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "old_hosts.py").write_text(
         "class Old:\n    scheme = 'old'\n    parse = missing = up = down = list = print"
     )
     declare(tmp_path, "old = old_hosts:Old")
     monkeypatch.syspath_prepend(str(tmp_path))
-    with pytest.raises(UsageError, match="it has no missing_tools") as caught:
+    with pytest.raises(UsageError, match="it has no missing_tools"):
         registry.provisioner("old")
-    assert "`missing` is `missing_tools`" in caught.value.remedy
 
 
 def test_two_packages_with_one_scheme_are_refused(toy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -25,9 +25,9 @@ class Reader:
 
     def __init__(self, lease_s: float = 4) -> None:
         self.records: list[dict[str, Any]] = []
-        self.pulses: list[int] = []
+        self.heartbeats: list[int] = []
         self.folder = Folder(self._emit, lease_s)
-        self.dater = Dater(self.folder, self._emit, self.pulses.append)
+        self.dater = Dater(self.folder, self._emit, self.heartbeats.append)
         self.now_ms = 0
 
     def _emit(self, **record: Any) -> None:
@@ -134,7 +134,7 @@ def test_buffered_acts_lie_in_their_windows(flush_ms: int, cut_line: bool) -> No
         reader.now_ms = at_ms
     assert all(record["since_ns"] <= record["token"] * MS <= record["until_ns"] for record in reader.end())
     assert reader.refused == (flush_ms >= 1000)
-    assert bool(reader.pulses) != reader.refused
+    assert bool(reader.heartbeats) != reader.refused
 
 
 def test_a_buffer_that_arrives_in_pieces_is_one_burst() -> None:
@@ -142,7 +142,7 @@ def test_a_buffer_that_arrives_in_pieces_is_one_burst() -> None:
     for at_ms, count in ((9000, 1000), (9010, 1000), (9100, 1000), (9110, 1)):
         reader.lines([at_ms] * count)
     reader.wait(10_000)
-    assert (reader.refused, reader.pulses, {record["since_ns"] for record in reader.end()}) == (True, [], {0})
+    assert (reader.refused, reader.heartbeats, {record["since_ns"] for record in reader.end()}) == (True, [], {0})
 
 
 def test_one_huge_first_burst_is_refused_at_once_and_a_small_one_when_it_repeats() -> None:

@@ -63,12 +63,12 @@ class Running:
     def unreadable(self) -> list[UnreadableLine]:
         return [report for report in self.reports() if isinstance(report, UnreadableLine)]
 
-    def pulses(self) -> int:
-        return int(self.hosts.sh("n1", f"wc -l < {self.directory}/pulses"))
+    def heartbeats(self) -> int:
+        return int(self.hosts.sh("n1", f"wc -l < {self.directory}/heartbeats"))
 
-    def await_pulses(self, count: int) -> None:
-        wanted = self.pulses() + count
-        wait_for(lambda: self.pulses() >= wanted, "it goes on acting")
+    def await_heartbeats(self, count: int) -> None:
+        wanted = self.heartbeats() + count
+        wait_for(lambda: self.heartbeats() >= wanted, "it goes on acting")
 
     def await_acts(self, count: int = 3) -> None:
         wait_for(lambda: len(self.ops()) >= count, f"{count} acts")
@@ -135,7 +135,7 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
     hosts.ask("n1", "undo", fault="f1")
     (reader,) = run.pids("commands.json rea[d]")
     hosts.sh("n1", f"kill -STOP {reader}; sleep 0.6; kill -CONT {reader}")
-    run.await_pulses(2)
+    run.await_heartbeats(2)
     wait_for(lambda: run.ops()[-1].fields["window_ns"] < 200 * MS, "its windows are short again")
     run.end()
     assert all(earliest_ns(act) <= act.fields["token"] <= (act.at.host_ns or 0) for act in run.ops())
@@ -145,7 +145,7 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
 def test_a_kill_loses_no_line_and_takes_the_group_but_not_a_daemon(hosts: Ensemble) -> None:
     run = Running(hosts, f"{DAEMON} sleep 4712 & {ACTS}")
     run.await_acts()
-    run.await_pulses(10)
+    run.await_heartbeats(10)
     wait_for(lambda: len(run.pids("^sleep 471[12]")) == 2, "its child and its daemon")
     (reader,), (child,) = run.pids("commands.json rea[d]"), run.pids("^sleep 4712")
     hosts.sh("n1", f"kill -STOP {reader}; echo LEAD 9 > /proc/{child}/fd/1")
@@ -207,7 +207,7 @@ def test_a_probe_goes_on_through_a_pause_and_a_kill_until_the_end(hosts: Ensembl
     run.await_acts()
     for fault in ("pause", "kill"):
         hosts.ask("n1", fault, fault=fault)
-        run.await_pulses(5)
+        run.await_heartbeats(5)
     run.end()
     assert {act.fields["token"] for act in run.ops()} == {7}
     assert min(act.fields["window_ns"] for act in run.ops()) >= 50 * MS
@@ -239,9 +239,12 @@ def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
     (problem,) = wait_for(run.unreadable, "the refusal")
     assert "buffered" in problem.why
     assert "flush" in problem.remedy
-    pulses, acts = run.pulses(), len(run.ops())  # to a reader that stalls, the first lines may have looked steady
+    heartbeats, acts = (
+        run.heartbeats(),
+        len(run.ops()),
+    )  # to a reader that stalls, the first lines may have looked steady
     run.await_acts(acts + 4)
-    assert run.pulses() == pulses
+    assert run.heartbeats() == heartbeats
 
 
 def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: Ensemble) -> None:
@@ -252,7 +255,7 @@ def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: En
     run.await_acts()
     first_ns = run.ops()[1].at.host_ns or 0
     wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the loop's first act")
-    run.await_pulses(1)
+    run.await_heartbeats(1)
     assert run.unreadable() == []
 
 

@@ -40,7 +40,7 @@ MARGIN = 2.0
 """A bound is tight if it is less than this many times what one calm failover took."""
 
 
-def run_trial(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
+def run(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     """Run the plan's system through the faults.  Raises UsageError as `execute` does."""
     check_default_run(plan)
     time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
