@@ -11,8 +11,8 @@ The rules:
 3.  Rules that differ stay apart.  `harness.runs.elections` has those for running a test, `checker.promises` and
     `checker.leases` those for judging it.
 
->>> [f"the longest {kind.change} between {kind.contender}s" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
-['the longest election between servers', 'the longest takeover between candidates']
+>>> [f"waiting for a first {kind.evidence}" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
+['waiting for a first leader', 'waiting for a first act']
 """
 
 from __future__ import annotations
@@ -23,24 +23,18 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, kw_only=True)
 class ElectionKind:
-    """How a leader is chosen.  The nouns are singular, and take an "s" in the plural.
+    """How a leader is chosen.
 
     Attributes:
         name: "servers" or "lease".
-        contender: What competes to lead.
-        member: A word that fits every host of a run, whether or not it competes.
-        change: A change of leader.
         evidence: What shows that somebody leads, as in "waiting for a first leader".
-        usual_targets: The symbolic targets for the contender that leads, and for one that does not.
+        usual_targets: The symbolic targets for the host that leads, and for one that does not.
         unsettled: The clause before "after 5 s", when the hosts have not come to rest.
         phases: By the name of each phase of a run, what it is for.
         held: By how a wait ended, what follows "f1 pause is over" for a fault that was held until then.
     """
 
     name: str
-    contender: str
-    member: str
-    change: str
     evidence: str
     usual_targets: tuple[str, str]
     unsettled: str
@@ -50,9 +44,6 @@ class ElectionKind:
 
 AMONG_SERVERS = ElectionKind(
     name="servers",
-    contender="server",
-    member="server",
-    change="election",
     evidence="leader",
     usual_targets=("leader", "follower"),
     unsettled="not every server follows one leader",
@@ -68,9 +59,6 @@ AMONG_SERVERS = ElectionKind(
 
 THROUGH_LEASE = ElectionKind(
     name="lease",
-    contender="candidate",
-    member="host",
-    change="takeover",
     evidence="act",
     usual_targets=("acting", "waiting"),
     unsettled="the store does not serve, or nobody acts,",

@@ -66,8 +66,8 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:
-    fields = [f.name for f in msgspec.structs.fields(struct) if not f.encode_name.startswith("*")]  # of the code alone
-    missing = [name for name in fields if not documented(name)]
+    stored = [field.encode_name for field in msgspec.structs.fields(struct)]
+    missing = [name for name in stored if not name.startswith("*") and not documented(name)]  # "*": of the code alone
     assert missing == []
 
 
