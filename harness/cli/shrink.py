@@ -124,7 +124,8 @@ def shrink_command(**values: Any) -> int:
     from onethrone.harness.shrink import NotReproduced
 
     promises = [*catalog.promises(), *custom_promises(values["run"])]
-    options = _Options(**values | {"promise": synonyms.resolve(values["promise"].replace("_", "-"), promises)})
+    values["promise"] = synonyms.resolve(values["promise"].replace("_", "-"), promises)
+    options = _Options(**values)
     plan = _check_run(options)
     run_folder = None if options.out else folders.create(options.results, NAME)
     folder = run_folder.path if run_folder else options.out

@@ -132,5 +132,9 @@ class LeaderChange(msgspec.Struct):
         return seconds(self.length_ns)
 
     def plain(self) -> LeaderChange:
-        """A copy without the evidence that a finder's subclass adds."""
+        """Drop the evidence that a finder's subclass adds.
+
+        Returns:
+            A copy with only the fields of this class.
+        """
         return LeaderChange(*(getattr(self, name) for name in LeaderChange.__struct_fields__))
