@@ -17,7 +17,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.interface import Ensemble, Node
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone
 from tests.support.programs import write_toy
@@ -61,7 +61,8 @@ def test_a_user_with_sudo_can_upload_programs_for_an_unprivileged_user(
     lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    system = registry.create(str(write_toy(tmp_path, {"1.1": "#!/bin/sh\necho it runs"})), None, Ensemble({}))
+    ensemble = Ensemble({"n3": Node("n3", 1)})
+    system = registry.create(str(write_toy(tmp_path, {"1.1": "#!/bin/sh\necho it runs"})), None, ensemble)
     with Remote("n3", lab.ssh_config) as remote:
         try:
             with programs.installed({"n3": remote}, {"n3": SUDO}, system, STATE_DIRECTORY, Progress()) as hosts:
