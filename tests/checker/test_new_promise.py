@@ -43,7 +43,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (package / "checker/promises/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
     line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
     listing.write_text(listing.read_text().replace('"promises.evidence",', f'"promises.evidence", {line}'))
-    shutil.unpack_archive(ROOT / "tests/journeys/recorded/live-cluster.tar.xz", folder / "recorded")
+    shutil.unpack_archive(ROOT / "tests/journeys/recorded/own-server.tar.xz", folder / "recorded")
     next((folder / "recorded").iterdir()).rename(folder / "old")
     return folder
 
@@ -63,20 +63,20 @@ def test_the_new_promise_is_listed(copy: Path) -> None:
 
 def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
     verdict = json.loads(output_of(copy, "check old --json --junit junit.xml", code=1))
-    assert re.fullmatch(r"Invalid: .*n\d.* led in .*", verdict["headline"])
+    (sentence,) = (damage["text"] for damage in verdict["damage"] if damage["code"] == "too-many-epochs")
+    assert " led in " in sentence
     assert {violation["severity"] for violation in verdict["results"]["few-epochs"]["violations"]} == {"high"}
     assert re.search(r'name="few-epochs"[^>]*>\s*<failure', (copy / "junit.xml").read_text())
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
-    assert all(
-        text in page
-        for text in (verdict["headline"][9:], "is elected after the second", "The promise few-epochs broke")
-    )
+    assert all(text in page for text in (sentence, STATEMENT, "The promise few-epochs broke"))
 
 
+@pytest.mark.slow
 def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:
-    output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30 --no-explain", code=1)
+    summary = output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30 --no-explain", code=1)
+    assert re.search(r"Invalid: .* led in .*epoch", summary)
     command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --no-explain --out small --json"
     assert json.loads(output_of(copy, command))["promise"] == "few-epochs"
     assert " led in epoch" in (copy / "small/story.txt").read_text()
