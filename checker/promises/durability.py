@@ -249,6 +249,8 @@ class ClientRecord:
         Raises:
             InvalidValue: A client's op is malformed.  The error has its `index`.
         """
+        # A phase may stop the clock of the time without a write, and only `_feed_client` starts it again.
+        self._page_start, self._page = 0, bytearray()
         while (op := self._feed_ordinary(ops, others)) is not None:
             if op.process == "controller":
                 if op.f == "phase" and type(op.value) is dict:
