@@ -17,7 +17,7 @@ for its own spelling.  The text around them, which may quote a server or a user,
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -92,9 +92,17 @@ class Message:
     """Text and options, in a row.  As a string, it names flags."""
 
     def __init__(self, *parts: str | Option | Message) -> None:
-        self.parts: tuple[str | Option, ...] = tuple(
-            each for part in parts for each in (part.parts if isinstance(part, Message) else [part])
-        )
+        rows = (part.parts if isinstance(part, Message) else [part] for part in parts)
+        self.parts: tuple[str | Option, ...] = tuple(part for row in rows for part in row if part)
+
+    def __bool__(self) -> bool:
+        return bool(self.parts)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Message) and self.parts == other.parts
+
+    def __hash__(self) -> int:
+        return hash(self.parts)
 
     def spelled(self, spelling: Spelling) -> str:
         """The text, with each option in this spelling."""
@@ -106,6 +114,11 @@ class Message:
 
 
 Text = str | Option | Message
+
+
+def joined(separator: str, texts: Iterable[Text]) -> Message:
+    """`str.join` for texts that may name options.  It leaves out empty ones."""
+    return Message(*[part for text in texts if text for part in (separator, text)][1:])
 
 
 class _Error(Exception):
@@ -142,6 +155,12 @@ class UsageError(_Error):
 
     def __init__(self, message: Text, *, where: Text = "", remedy: Text = "") -> None:
         super().__init__(message=message, where=where, remedy=remedy)
+
+    @property
+    def text(self) -> Message:
+        """The whole error with its options as fields, to quote it in another."""
+        problem = joined(": ", [self.texts["where"], self.texts["message"]])
+        return joined("\n  ", [problem, self.texts["remedy"]])
 
     @property
     def problem(self) -> str:

@@ -215,7 +215,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
     if outcome.interrupted:
         raise KeyboardInterrupt(" ".join(filter(None, [where, outcome.repair])))
     if outcome.repair or outcome.exit_code == exit_codes.HARNESS_FAILED:
-        problems = filter(None, [outcome.failure, outcome.repair, outcome.verdict.summary])
+        problems = filter(None, [outcome.spelled_failure(as_keyword), outcome.repair, outcome.verdict.summary])
         raise HarnessError("\n".join(problems), remedy=where)
     return Run(outcome.folder.path, outcome.verdict)
 

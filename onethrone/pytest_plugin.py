@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 _SETTINGS = {
-    "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: the marker's."),
-    "hosts": ("HOSTS", "Run clusters on these hosts: lab:N, containers:N or A,B,C. Default: the marker's, or a lab."),
+    "system": ("SYSTEM", "Test this system, such as NAME@VERSION or ./thing.toml. Default: {}ours."),
+    "hosts": ("HOSTS", "Run clusters on these hosts: lab:N, containers:N or A,B,C. Default: {}a lab."),
     "ssh_config": ("PATH", "Reach existing hosts with this OpenSSH config. Default: your own."),
-    "seed": ("N", "Give every cluster this seed. Default: the marker's, or a new one for each cluster."),
+    "seed": ("N", "Give every cluster this seed. Default: {}a new one for each cluster."),
     "results": ("PATH", "Save runs in this folder. Default: results, in pytest's rootdir."),
     "keep_runs": ("N", "Of each test's earlier runs, keep the last N that failed and the last N others. Default: 3."),
     "unknown": ("warn|fail", "Warn about a test whose verdict is unknown, or fail it. Default: warn."),
@@ -47,8 +47,8 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("onethrone")
     group = parser.getgroup("onethrone", "clusters under faults (Onethrone)")
     for name, (metavar, text) in _SETTINGS.items():
-        group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text)
-        parser.addini(f"onethrone_{name}", text.replace("the marker's, or ", "").replace("the marker's", "ours"))
+        group.addoption(f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text.format("the marker's, or "))
+        parser.addini(f"onethrone_{name}", text.format(""))
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
 
 

@@ -93,7 +93,7 @@ def check(
         reports, reach = check_together(up_hosts, plan.hosts, ports, accept_new=accept_new)
     if as_json:
         hosts = [asdict(report) | {"usable": report.usable} for report in reports]
-        click.echo(json.dumps({"hosts": hosts, "between": asdict(reach)}))
+        click.echo(json.dumps({"hosts": hosts, "between": asdict(reach)}, default=str))
     else:
         click.echo(render(reports))
         click.echo(reach.render())

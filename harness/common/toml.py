@@ -26,7 +26,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 import msgspec
 
 from onethrone.checker import synonyms
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Text, UsageError, joined
 from onethrone.harness.common import durations, files
 from onethrone.harness.common.embedding import notify
 
@@ -49,7 +49,7 @@ class Problem(NamedTuple):
 
     table: str
     key: str
-    message: str
+    message: Text
     within: str = ""
     """The element of an array of tables that has this problem, such as "targets 2"."""
 
@@ -57,9 +57,13 @@ class Problem(NamedTuple):
     def key_path(self) -> KeyPath:
         return tuple(name for name in (self.within, *self.table.split("."), self.key) if name)
 
-    def __str__(self) -> str:
+    @property
+    def text(self) -> Message:
         tables = [f"[{table}]" for table in (self.within, self.table) if table]
-        return " ".join([*tables, *([f"{self.key}:"] if self.key else []), self.message])
+        return joined(" ", [*tables, self.key and f"{self.key}:", self.message])
+
+    def __str__(self) -> str:
+        return str(self.text)
 
 
 def read(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
@@ -100,20 +104,20 @@ def _missing_quotes(text: str, error: str) -> str:
 def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
     """Raise UsageError if there are problems: one per line, in the order of the file.  A `path` of "" names none."""
     if problems:
-        raise UsageError("\n".join(_located(path, problems)))
+        raise UsageError(joined("\n", _located(path, problems)))
 
 
 def warn(path: Path, problems: Sequence[Problem]) -> None:
     """Print each problem on standard error, once, however often the file is read."""
     for line in _located(path, problems) if problems else ():
-        _warn_once(line)
+        _warn_once(str(line))
 
 
-def _located(path: Path | str, problems: Sequence[Problem]) -> list[str]:
+def _located(path: Path | str, problems: Sequence[Problem]) -> list[Message]:
     text = _text(path) if isinstance(path, Path) else ""
     lines = {problem: line_of(text, problem.key_path) for problem in problems}
     order = sorted(lines, key=lambda problem: lines[problem] or len(text))
-    return [f"{_location(path, lines[problem])}{problem}" for problem in order]
+    return [Message(_location(path, lines[problem]), problem.text) for problem in order]
 
 
 def _text(path: Path) -> str:

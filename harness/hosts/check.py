@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.plural import plural
-from onethrone.harness import HostError, UsageError
+from onethrone.harness import HostError, Text, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privileges
 from onethrone.harness.hosts.ssh import SshTransport
@@ -49,7 +49,7 @@ class Finding:
 
     level: str
     what: str
-    remedy: str = ""
+    remedy: Text = ""
 
 
 @dataclass
@@ -106,13 +106,12 @@ def check_host(
             _inspect(remote, report, directory)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
-            report.findings.append(Finding("unusable", what, error.remedy))
+            report.findings.append(Finding("unusable", what, error.texts["remedy"]))
         except (ValueError, LookupError, TypeError) as error:
             remedy = "See that python3 prints nothing of its own there (sitecustomize, usercustomize)."
             report.findings.append(Finding("unusable", f"its answer cannot be read: {error}", remedy))
         except UsageError as error:
-            what = f"{error.where}: {error.message}" if error.where else error.message
-            report.findings.append(Finding("unusable", what, error.remedy))
+            report.findings.append(Finding("unusable", error.problem, error.texts["remedy"]))
     return report
 
 

@@ -9,13 +9,19 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
+from onethrone.harness import Message, Option, Text
+from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.injector.capabilities import boot_id
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
-NOT_ALLOWED = "nobody allowed it: add --allow-host-clock, or allow_host_clock = true under [hosts] in the plan"
+NOT_ALLOWED = "nobody allowed it (allow_host_clock)"
+"""The reason in a host's capabilities.  Histories record it, so it is the same for commands and for Python."""
+HOW_TO_ALLOW = Message(
+    "add ", Option("allow_host_clock", True), ", or allow_host_clock = true under [hosts] in the plan"
+)
 
 
 def obstacle(facts: Mapping[str, Any]) -> str:
@@ -23,6 +29,13 @@ def obstacle(facts: Mapping[str, Any]) -> str:
     if facts.get("boot_id") == boot_id():
         return "its clock is this machine's, too"
     return str(facts.get("own_clock", "the host did not report whether its clock is its own"))
+
+
+def remedy(of_hosts: Iterable[Mapping[str, str]], kinds: Iterable[str]) -> Text:
+    """What to do if one of these kinds needs only the permission on a host with these capabilities; else empty."""
+    is_needed = any(HOST_CLOCK in KINDS[kind].backends for kind in kinds)
+    is_withheld = any(of_host.get(HOST_CLOCK.name) == NOT_ALLOWED for of_host in of_hosts)
+    return Message("To let faults set the hosts' clocks, ", HOW_TO_ALLOW, ".") if is_needed and is_withheld else ""
 
 
 def capabilities(facts: Mapping[str, Any], allowed: bool) -> dict[str, str]:

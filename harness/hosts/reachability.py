@@ -383,7 +383,7 @@ def _any_of(addresses: Sequence[str]) -> str:
 
 def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
     if isinstance(error, UsageError):
-        why = f"{error.where}: {error.message}" if error.where else error.message
+        why = error.problem
     else:
         why = f"{error.message} ({error.output.splitlines()[-1]})" if error.output else error.message
     return ReachabilityProblem(f"{name} could not be tried: {why}", name, error.remedy)

@@ -5,17 +5,17 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
-from onethrone.harness import Message, Option, UsageError
+from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, toml
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.lease import file, from_options, stores
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 
-EXAMPLE = "--store kubernetes --candidate './my-operator'"
+EXAMPLE = Message(Option("store", "kubernetes"), " ", Option("candidate", "./my-operator"))
 
 
-def system_for(options: CandidateOptions, named: str, resources: ExitStack) -> tuple[str, list[str]]:
+def system_for(options: CandidateOptions, named: str, resources: ExitStack) -> tuple[str, list[Text]]:
     """The system as `--system` takes it, and notices.  Raises UsageError.
 
     `named` is the system that the user named, if any.  The file exists until `resources` is closed.
@@ -26,13 +26,13 @@ def system_for(options: CandidateOptions, named: str, resources: ExitStack) -> t
     document = from_options.document(options, Path.cwd())
     path = resources.enter_context(files.temporary_folder()) / f"{document['name']}.toml"
     path.write_bytes(from_options.to_toml(document))
-    notices = []
+    notices: list[Text] = []
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
     if names := [_shown(Path(name)) for name in sent if name]:
-        notices.append(f"the candidates get {', '.join(names)}; --upload adds more")
+        notices.append(Message(f"the candidates get {', '.join(names)}; ", Option("upload"), " adds more"))
     if options.lease_s is None:
         lease_s = stores.create(document["store"], Ensemble({})).default_lease_s
-        notices.append(f"assuming a lease of {lease_s:g} s; state yours with --lease-time")
+        notices.append(Message(f"assuming a lease of {lease_s:g} s; state yours with ", Option("lease_time_s")))
     return str(path), notices
 
 
@@ -46,13 +46,14 @@ def require_both(options: CandidateOptions) -> None:
     """Raise UsageError unless there is a store and a candidate."""
     if not options.store and not options.candidate:
         remedy = Message(
-            f"Describe the whole election, as in {EXAMPLE}. To change a setting of a plan or a run, use ",
+            "Describe the whole election, as in ",
+            EXAMPLE,
+            ". To change a setting of a plan or a run, use ",
             Option("settings"),
             ".",
         )
-        raise UsageError(
-            Message(f"{words(options)[0]} needs ", Option("store"), " and ", Option("candidate")), remedy=remedy
-        )
+        first = Option(_given(options)[0].keyword)
+        raise UsageError(Message(first, " needs ", Option("store"), " and ", Option("candidate")), remedy=remedy)
     if not options.candidate:
         remedy = Message(
             "Give the command of your program, as in ",
@@ -68,40 +69,45 @@ def require_both(options: CandidateOptions) -> None:
 
 
 def words(options: CandidateOptions) -> list[str]:
-    """The options as they are written on the command line.  Those that a file cannot override come first."""
+    """The options as they are written on the command line."""
+    return [word for option in _given(options) for word in (str(Option(option.keyword)), str(option.value))]
+
+
+def _given(options: CandidateOptions) -> list[Option]:
+    """The options that have a value.  Those that a file cannot override come first."""
     values = [
-        ("--candidate", options.candidate),
-        *(("--pypi", package) for package in options.pypi),
-        *(("--upload", path) for path in options.uploads),
-        ("--probe", options.probe),
-        ("--store", options.store),
-        ("--stores", options.stores),
-        ("--lease-time", options.lease_s and f"{options.lease_s:g}s"),
+        ("candidate", options.candidate),
+        *(("pypi", package) for package in options.pypi),
+        *(("upload", path) for path in options.uploads),
+        ("probe", options.probe),
+        ("store", options.store),
+        ("stores", options.stores),
+        ("lease_time_s", options.lease_s and f"{options.lease_s:g}s"),
     ]
-    return [word for name, value in values if value for word in (name, str(value))]
+    return [Option(keyword, str(value)) for keyword, value in values if value]
 
 
 def _with_overrides(system: str, options: CandidateOptions) -> str:
     """A file with the settings that --store, --stores and --lease-time stand for.  Raises UsageError."""
-    path, first = notation.file_in(system), words(options)[0]
-    if first in ("--candidate", "--pypi", "--upload", "--probe") or not (path and registry.is_lease(path)):
-        remedy = f"Give either a system, or options such as {EXAMPLE}."
-        raise UsageError(f"{first} does not go with the system {system}", remedy=remedy)
+    path, first = notation.file_in(system), _given(options)[0].keyword
+    if first in ("candidate", "pypi", "upload", "probe") or not (path and registry.is_lease(path)):
+        remedy: Text = Message("Give either a system, or options such as ", EXAMPLE, ".")
+        raise UsageError(Message(Option(first), f" does not go with the system {system}"), remedy=remedy)
     document = toml.read(Path(path), noun="system file")
     lease = document["lease"] if isinstance(document.get("lease"), dict) else {}
     store = notation.with_files(options.store, lambda name: str(Path(name).absolute()))
-    for option, value, key, written, example in (
-        ("--store", store, "store", document["store"], "store"),
-        ("--stores", options.stores, "stores", document.get("stores"), "stores"),
-        ("--lease-time", options.lease_s, "[lease] duration_s", lease.get("duration_s"), "lease_s"),
+    for keyword, value, key, written, example in (
+        ("store", store, "store", document["store"], "store"),
+        ("stores", options.stores, "stores", document.get("stores"), "stores"),
+        ("lease_time_s", options.lease_s, "[lease] duration_s", lease.get("duration_s"), "lease_s"),
     ):
         if value and not (setting := file.setting_in(written)):
             remedy = f'Change it there. Or write "{{{example}}}" as its value, and add {example} to [settings].'
-            raise UsageError(f"{path} does not take its {key} from a setting", where=option, remedy=remedy)
+            raise UsageError(f"{path} does not take its {key} from a setting", where=Option(keyword), remedy=remedy)
         if value and "=" in str(value):
             raise UsageError(
                 "a store with settings cannot replace that of a file",
-                where=option,
+                where=Option(keyword),
                 remedy=Message("Use ", Option("settings"), "."),
             )
         system += f"/{setting}={value}" if value else ""

@@ -14,7 +14,7 @@ from typing import TypeVar
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach, custom
@@ -58,7 +58,7 @@ def problems(plan: Plan) -> list[Problem]:
     try:
         names = host_names(plan)
     except UsageError as error:
-        result.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
+        result.append(Problem("hosts", "", joined(". ", [error.texts["message"], error.texts["remedy"]])))
         plan = plan.replace(hosts=HostsPlan(simulated=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
         result += address_problems(plan.hosts.network, plan.hosts.addresses, names)
@@ -76,7 +76,7 @@ def problems(plan: Plan) -> list[Problem]:
         system = system_of(plan)
     except UsageError as error:
         table, key = ("hosts", "systems") if plan.hosts.systems else ("", "system")
-        return [*result, Problem(table, key, str(error))]
+        return [*result, Problem(table, key, error.text)]
     conformance.check_profile(system)
     # Servers cannot be described with invalid settings.
     return [*result, *(_settings_problems(plan) or _server_problems(system, plan)), *_system_problems(system, plan)]
@@ -90,7 +90,7 @@ def _encoding_problems(plan: Plan) -> Iterator[Problem]:
         yield Problem("", "", f"{error.object!r} is not text in UTF-8")
 
 
-def _incompatible_kinds(plan: Plan) -> Iterator[str]:
+def _incompatible_kinds(plan: Plan) -> Iterator[Text]:
     """Kinds that cannot be drawn from on hosts.
 
     A given schedule may have none of them.  A simulated run can do them all.
@@ -99,7 +99,7 @@ def _incompatible_kinds(plan: Plan) -> Iterator[str]:
         yield from conflicts(plan.nemesis.kinds)
         for kind in plan.nemesis.kinds:
             if kind in KINDS and HOST_CLOCK in KINDS[kind].backends and not plan.hosts.allow_host_clock:
-                yield f"{kind}: {clock_permission.NOT_ALLOWED}"
+                yield Message(f"{kind}: nobody allowed it: ", clock_permission.HOW_TO_ALLOW)
 
 
 def _attach_problems(plan: Plan) -> list[Problem]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import registry
@@ -12,7 +12,7 @@ from onethrone.harness.systems.interface import Versioned
 from onethrone.harness.systems.program_cache import version_key
 
 
-def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[str]]:
+def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
     """The plan of an imported folder with a release that exists, and a notice if it changed.  Other plans stay."""
     wanted = getattr(plan.system_settings, "version", "")
     folder = plan_file.parent if plan_file else None
@@ -26,9 +26,11 @@ def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[str]]:
     if wanted in releases or not releases:
         return plan, []
     version = nearest(wanted, list(releases)) or getattr(registry.load(plan.system).Settings(), "version", "")
-    notice = (
+    notice = Message(
         f"warning: the logs are from {plan.system} {wanted}, which cannot be fetched, so this run uses "
-        f"{version or 'the default release'}; --system {plan.system}@VERSION chooses another"
+        f"{version or 'the default release'}; ",
+        Option("system", f"{plan.system}@VERSION"),
+        " chooses another",
     )
     return plan.replace(system_settings=registry.with_version(plan.system_settings, plan.system, version)), [notice]
 

@@ -23,7 +23,7 @@ from typing import ClassVar
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
@@ -86,8 +86,8 @@ def host_spec(hosts: HostsPlan) -> HostSpec:
     ways = [hosts.make != "", hosts.simulated != 0, hosts.names != ()].count(True)
     if ways != 1:
         message = "no hosts are given" if ways == 0 else "hosts are given in two ways"
-        remedy = "Make them (make = 'lab:5'), or name hosts that exist (names = ['n1', 'n2', 'n3']), or use --hosts"
-        raise UsageError(message, remedy=remedy)
+        remedy = "Make them (make = 'lab:5'), or name hosts that exist (names = ['n1', 'n2', 'n3']), or use "
+        raise UsageError(message, remedy=Message(remedy, Option("hosts")))
     ssh_config = Path(hosts.ssh_config) if hosts.ssh_config else None
     provisioned = hosts.make or (f"lab:{hosts.simulated}" if hosts.simulated else "")
     return registry.parse(provisioned, ssh_config) if provisioned else registry.existing(hosts.names, ssh_config)

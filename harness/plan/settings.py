@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from onethrone.harness import Message, Option, Text, UsageError
+from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan
@@ -22,12 +22,11 @@ def with_settings(plan: Plan, changes: Iterable[str], option: Text = OPTION) -> 
     try:
         table = notation.settings_table(changes, toml.string_keys(settings))
     except UsageError as error:
-        raise UsageError(error.message, where=option) from None
+        raise UsageError(error.texts["message"], where=option) from None
     problems: list[Problem] = []
     decoded = toml.decode(table, settings, problems)
     if problems:
-        parts = [part for problem in problems for part in ("\n", option, f" {problem}")]
-        raise UsageError(Message(*parts[1:]))
+        raise UsageError(joined("\n", (Message(option, " ", problem.text) for problem in problems)))
     if not table:
         return plan
     before = plan.system_settings or settings()

@@ -54,4 +54,4 @@ def _in_option(text: str, where: Text = OPTION) -> Iterator[None]:
     try:
         yield
     except UsageError as error:
-        raise UsageError(str(error), where="" if notation.is_file(text) else where) from None
+        raise UsageError(error.text, where="" if notation.is_file(text) else where) from None

@@ -34,7 +34,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.common import durations, files, toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.nemesis import faults, target_lists, targets
@@ -57,13 +57,14 @@ _SHORT_KEYS = {"at": "at_s", "for": "for_s"}
 _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
-def file_of(path: Path, option: str = "") -> Path:
+def file_of(path: Path, option: Text = "") -> Path:
     """The path itself, or the schedule of a run's folder.  Raises UsageError, which starts with `option`."""
     for file in (path / name for name in ("schedule.json", GUESS_NAME)) if path.is_dir() else (path,):
         if file.is_file():
             return file
     missing = "schedule" if path.exists() else "such file or folder"
-    raise UsageError(f"{option}{path}: there is no {missing}; give a schedule's file, or the folder of a run")
+    problem = f"{path}: there is no {missing}; give a schedule's file, or the folder of a run"
+    raise UsageError(joined(" ", [option, problem]))
 
 
 def name_of(path: Path | str) -> str:

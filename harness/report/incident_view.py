@@ -15,7 +15,7 @@ from onethrone.harness.report.changes.incident import of_history
 from onethrone.harness.report.changes.incident_file import FILE_NAME, Clue, Gap, Incident, Leader
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, Quote, most_important
-from onethrone.harness.report.formatting import duration, thousands, visible
+from onethrone.harness.report.formatting import duration, sentence, thousands, visible
 from onethrone.harness.report.incident_words import INSTANT_NS, Wording, gap_length, notable_gap
 from onethrone.harness.report.story import NO_STORY, Story
 from onethrone.harness.report.wall_clock import WallClock
@@ -109,7 +109,7 @@ def incident_view(
 
 
 def _judgment(verdict: Verdict) -> str:
-    worst = (f"{violation.message[0].upper()}{violation.message[1:]}." for violation in verdict.worst_first[:1])
+    worst = (sentence(violation.message, violation.servers) for violation in verdict.worst_first[:1])
     return visible(" ".join([verdict.headline or verdict.summary, *worst]))
 
 

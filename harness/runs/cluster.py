@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness import UnusableHosts
+from onethrone.harness import UnusableHosts, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import clock_permission, privileges, reachability
@@ -133,5 +133,5 @@ def _refuse_unusable(reports: Sequence[HostReport]) -> None:
         remedies = dict.fromkeys(finding.remedy for _, finding in unusable if finding.remedy)
         raise UnusableHosts(
             [f"{host}: {finding.what}" for host, finding in unusable],
-            remedy="\n  ".join([*remedies, "`onethrone hosts check` shows everything."]),
+            remedy=joined("\n  ", [*remedies, "`onethrone hosts check` shows everything."]),
         )

@@ -226,7 +226,7 @@ def _text(path: StrPath | None) -> str:
     return "" if path is None else os.fspath(path)
 
 
-def _system(options: Options, resources: ExitStack) -> tuple[str, list[str]]:
+def _system(options: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     """The system as `--system` takes it, or "" if none is given; and notices."""
     candidates = CandidateOptions(
         _text(options.get("store")),
@@ -381,7 +381,7 @@ def trust_from_options(
 
 def source_plan(
     plan_path: Path | None, schedule: Path | None, hosts: str | None, trusted: trust.Trust = trust.NO_TRUST
-) -> tuple[plans.Plan, list[str]]:
+) -> tuple[plans.Plan, list[Text]]:
     """The plan that the options change: the one that is given, or that of the schedule's run, and notices."""
     if not (plan_path or schedule or hosts):
         raise UsageError(
@@ -401,20 +401,20 @@ def source_plan(
     plan = load(source, trusted, of_run=saved_plan is not None) if source else plans.Plan()
     if not hosts:
         return plan, []
-    notices = []
+    notices: list[Text] = []
     tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
     if tested is not None and tested != (plan.system, ""):
         program = f"{tested.system} with the planted bug {tested.bug}" if tested.bug else tested.system
-        notices.append(f"{schedule} tested {program}, but has no plan.toml: only --system and --bug say what runs now")
+        problem = f"{schedule} tested {program}, but has no plan.toml: only "
+        notices.append(Message(problem, Option("system"), " and ", Option("bug"), " say what runs now"))
     plan, left_out = _on_other_hosts(plan, provisioners.parse(hosts))
     if saved_plan is not None:
         if (saved_plan.parent / "simulated.json").exists():
             plan = plan.replace(name="")  # of the folder of simulated runs
         notices.append(f"the plan is {saved_plan}, with the hosts {hosts}")
     if left_out:
-        notices.append(
-            f"the plan's {left_out} left out: --hosts gives only {plural(len(plans.host_names(plan)), 'host')}"
-        )
+        count = plural(len(plans.host_names(plan)), "host")
+        notices.append(Message(f"the plan's {left_out} left out: ", Option("hosts"), f" gives only {count}"))
     return plan, notices
 
 
@@ -437,7 +437,7 @@ def _name(name: str | None) -> str | None:
 
 def schedule_file(path: Path) -> Path:
     """The file that `--schedule` means.  Raises UsageError."""
-    return written_schedule.file_of(path, "--schedule ")
+    return written_schedule.file_of(path, Option("schedule"))
 
 
 def _saved_plan(schedule: Path, needed: bool) -> Path | None:

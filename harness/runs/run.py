@@ -29,6 +29,7 @@ The rules:
 from __future__ import annotations
 
 import contextlib
+import copy
 import dataclasses
 import errno
 import functools
@@ -49,7 +50,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict
-from onethrone.harness import HarnessError, HostError, Message, Option, UsageError, describe_unexpected
+from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
@@ -59,6 +60,7 @@ from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, host_names, system_of
 from onethrone.harness.report.changes import incident_file
+from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
@@ -133,6 +135,19 @@ class RunOutcome:
         return isinstance(self.error, HostError)
 
     @property
+    def headline(self) -> str:
+        """The `failure` without its details."""
+        return _first_line(self.failure)
+
+    def spelled_failure(self, spelling: Spelling) -> str:
+        """The `failure`, with the options that it names in this spelling."""
+        if not isinstance(self.error, UsageError | HarnessError):
+            return self.failure
+        error = copy.copy(self.error)
+        error.spell(spelling)
+        return str(error)
+
+    @property
     def exit_code(self) -> int:
         return exit_codes.of(self.valid, failed=bool(self.failure or self.repair))
 
@@ -140,7 +155,7 @@ class RunOutcome:
     def summary(self) -> str:
         lines = [self.verdict.summary, report_in(self.folder.path) or str(self.folder.path)]
         if self.interrupted:
-            lines.insert(0, f"I{self.failure[1:]}.")
+            lines.insert(0, sentence(self.failure, ()))
         elif self.failure:
             lines.insert(0, f"The harness failed: {self.failure}")
         return "\n".join(filter(None, [*lines, self.repair]))

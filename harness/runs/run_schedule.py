@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.harness import Message, Option, UsageError
+from onethrone.harness import Message, Option, UsageError, joined
+from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, written_schedule
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -169,9 +170,9 @@ def choose(
     )
     if refusals:
         remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
-        remedy = (
-            f"Leave these kinds out: --kinds {','.join(remaining)}" if remaining else "These hosts can do none of it."
-        )
+        leave_out = Message("Leave these kinds out: ", Option("kinds", ",".join(remaining)))
+        permission = clock_permission.remedy(capabilities.values(), _kinds_of(schedule))
+        remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)

@@ -14,7 +14,7 @@ import msgspec
 
 from onethrone.checker import catalog, synonyms
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness import UsageError
+from onethrone.harness import Option, UsageError, joined
 from onethrone.harness.common import files, toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
@@ -193,7 +193,7 @@ def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
     problems = voter_problems(sids, observers, settings.groups, settings.weights)
-    toml.refuse("", [Problem("", key and f"--{key}", message) for key, message in problems])
+    toml.refuse("", [Problem("", "", joined(": ", [key and Option(key), message])) for key, message in problems])
 
 
 def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:

@@ -362,6 +362,8 @@ class Command:
         reader: A program that reads the server's output from a terminal, and writes to `output` in its place.  No
             fault reaches it, and it lasts as long as the run.
         clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
+        takes_wrappers: The program is a supervisor.  It gets `ServerSpec.wrappers` as more arguments, and starts the
+            real server through them.
     """
 
     argv: tuple[str, ...]
@@ -372,6 +374,7 @@ class Command:
     restart_s: float | None = None
     reader: tuple[str, ...] = ()
     clock: Literal["monotonic", "wall"] = "monotonic"
+    takes_wrappers: bool = False
 
 
 @dataclass(frozen=True)
@@ -533,8 +536,9 @@ class ServerSpec:
 
     @property
     def argv(self) -> list[str]:
-        """What the host executes: the wrappers, and then the command."""
-        return [word for command in (*self.wrappers, self.command.argv) for word in command]
+        """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
+        wrappers = [word for wrapper in self.wrappers for word in wrapper]
+        return [*self.command.argv, *wrappers] if self.command.takes_wrappers else [*wrappers, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:

@@ -100,14 +100,23 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"schedule": [KILL], "kinds": ["pause"]}, "schedule: none of its faults is of the kind pause"),
         ({"hosts": ["a", "b", "c"]}, "add yes_i_own_these_hosts=True"),
         ({"results": "/dev/null/runs"}, "choose another `results`"),
+        ({"schedule": "gone.json"}, "`schedule` gone.json: there is no such file"),
+        ({"plan": "empty.toml"}, "or use `hosts`"),
+        ({"kinds": ["host-clock"]}, "add allow_host_clock=True"),
+        ({"pypi": ["redis"]}, "`pypi` needs `store` and `candidate`"),
+        ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` does not go with the system etcd"),
+        ({"system": "zookeeper@3.9.4"}, "releases are not fetched"),
+        ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'connect: ssh="openssh"'),
     ],
 )
 def test_a_wrong_option_is_refused_by_its_keyword(options: dict[str, Any], error: str) -> None:
+    Path("empty.toml").touch()
+    Path("odd").write_text("HostName 127.0.0.1\nPort 1\nProxyUseFdpass yes\nProxyCommand true\n")
     with pytest.raises(UsageError) as raised:
         onethrone.run(**options)
     assert error in str(raised.value)
     assert "--" not in str(raised.value)
-    assert list(Path().iterdir()) == []
+    assert sorted(path.name for path in Path().iterdir()) == ["empty.toml", "odd"]
 
 
 def test_a_quotation_in_an_error_stays_as_it_is_also_in_a_copy() -> None:

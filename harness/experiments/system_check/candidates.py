@@ -12,8 +12,10 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.experiments.system_check import smoke_run
 from onethrone.harness.experiments.system_check.findings import Finding
+from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems.interface import Profile
 
@@ -25,18 +27,7 @@ def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -
     """Everything that the run shows."""
     assert profile.lease
     if outcome.failure:
-        message, *rest = map(str.strip, outcome.failure.splitlines())
-        quotes = tuple(line.removeprefix("| ") for line in rest if line.startswith("|"))
-        remedy = " ".join(line for line in rest if not line.startswith("|") and not line.endswith(":"))
-        yield Finding(
-            "Start",
-            "problem",
-            "ended-early" if smoke_run.began(ops) else "no-start",
-            "the run",
-            message,
-            remedy,
-            quotes,
-        )
+        yield _failure(outcome, "ended-early" if smoke_run.began(ops) else "no-start")
         return
     for host in profile.candidates:
         yield from _check_candidate(host, [op for op in ops if op.process == host], profile.lease)
@@ -46,6 +37,16 @@ def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -
         remedy = "Give its true duration with --lease-time, or as [lease] duration_s."
         yield Finding("Times", "note", "lease-assumed", "the lease", message, remedy)
     yield from _check_promises(outcome.verdict)
+
+
+def _failure(outcome: RunOutcome, code: str) -> Finding:
+    error = outcome.error
+    if not isinstance(error, UsageError | HarnessError):
+        return Finding("Start", "problem", code, "the run", outcome.headline)
+    problem, quotes = (outcome.headline, error.quotes) if isinstance(error, NoAct) else (error.problem, ())
+    return Finding(
+        "Start", "problem", code, "the run", " ".join(problem.split()), " ".join(error.remedy.split()), quotes
+    )
 
 
 def _check_candidate(host: str, ops: Sequence[Op], lease: LeaseTerms) -> Iterator[Finding]:

@@ -112,7 +112,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         ran = all(op.value.get("asked") for op in ops if op.f == "stopped")  # else the patterns are not to blame
         findings = [*_failed_start(outcome, ops, log_check, smoke_run.start_limit_s(plan)), *(findings if ran else ())]
     elif outcome.failure:
-        findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.failure.partition("\n")[0]))
+        findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.headline))
     else:
         rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
         findings += smoke_run.check_clients(ops, list(nodes)) if system.profile().clients else ()
@@ -141,7 +141,7 @@ def _failed_start(
     remedy = "If the servers only need more time, raise boot_s." if timed_out else ""
     if any(code in programs.UNRUNNABLE_CODES for code in exits.values()):
         remedy = f"A program cannot be run. {programs.HIDDEN} Upload it with [programs]."
-    yield Finding("Start", "problem", "no-start", "the cluster", outcome.failure.partition("\n")[0], remedy)
+    yield Finding("Start", "problem", "no-start", "the cluster", outcome.headline, remedy)
     counts = dict.fromkeys(exits, sys.maxsize)
     if timed_out:  # later lines are about the shutdown
         counts = dict.fromkeys(log_check.logs, 0)

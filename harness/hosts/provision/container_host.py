@@ -25,7 +25,6 @@ from onethrone.harness.hosts.provision import lab_host, linux
 READY_DEADLINE_S = 180.0
 """Seconds for all trials and all hosts.  Docker first copies the image."""
 STEP_DEADLINE_S = 90.0
-NO_ENGINE = "no container starts on this machine"
 LIMIT = 16384
 """Maximum number of open files, and of processes, in a container."""
 FOLDER = "containers"
@@ -112,6 +111,10 @@ def installed(path: str | None = None) -> list[Podman | Docker]:
     return [engine for engine in ENGINES if all(shutil.which(program, path=path) for program in engine.programs)]
 
 
+class NoEngine(OSError):
+    """No installed engine can start a container."""
+
+
 def prepare(directory: str, image: str) -> None:
     """See `harness.hosts.provision.supervisor.HostFactory`."""
     linux.hold(image)
@@ -133,7 +136,7 @@ def prepare(directory: str, image: str) -> None:
             failures.append(f"{engine.name}: {error}")
         if not engine.cgroups:
             linux.detach(CGROUPS)
-    raise OSError(f"{NO_ENGINE} ({'; '.join(failures)})")
+    raise NoEngine(f"no container starts on this machine ({'; '.join(failures)})")
 
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:

@@ -30,7 +30,7 @@ from typing import IO, Any
 import onethrone
 from onethrone.harness import HarnessError, Message, Option, UsageError
 from onethrone.harness.common.progress import working
-from onethrone.harness.hosts.provision import container_host, lab_files, power, restrictions, supervisor
+from onethrone.harness.hosts.provision import lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
     Hosts,
@@ -432,6 +432,9 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
         return answer[key]
     if answer.get("taken"):
         raise UsageError(f"no lab can be kept here: {answer['error']}", where=str(path), remedy="Choose another --dir.")
+    if answer.get("no_engine"):
+        remedy = Message("Install podman and crun, or use ", Option("hosts", "lab:5"), ", which needs neither.")
+        raise UsageError(answer["error"], remedy=remedy)
     stderr.seek(0)
     output = stderr.read().decode(errors="replace").strip()
     with contextlib.suppress(OSError):
@@ -443,12 +446,7 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
 
 
 def _startup_error(message: str) -> Exception:
-    """The error for a lab that did not start, with the remedy."""
-    if message.startswith(container_host.NO_ENGINE):
-        return UsageError(
-            message,
-            remedy=Message("Install podman and crun, or use ", Option("hosts", "lab:5"), ", which needs neither."),
-        )
+    """The error for a lab that did not start.  `message` quotes the kernel or a tool, such as `unshare`."""
     if "ermission" in message or "not permitted" in message or restrictions.are_in_force():
         return restrictions.refusal(message)
     return HarnessError(f"the lab did not come up: {message}")

@@ -82,7 +82,7 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
         stopped_file.unlink(missing_ok=True)
         stopped = []
     elif verb in ("power-off", "power-on"):
-        raise OSError("this host has no power of its own; a virtual machine has (--hosts vms:3)")
+        raise OSError("this host has no power of its own; a virtual machine has (vms:3)")
     return "frozen" if stopped else "running"
 
 

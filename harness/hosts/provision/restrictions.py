@@ -15,7 +15,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.hosts.provision.linux import PATH, as_root
 
 PROBE_DEADLINE_S = 30.0
@@ -59,8 +59,8 @@ def refusal(failure: str) -> UsageError:
     problem = "root may not make namespaces here" if is_root else "hosts cannot be made without root here"
     fallback = "In a container, start it with --privileged." + ("" if is_root else " Otherwise, run as root.")
     lines = list(_restrictions(is_root)) or [fallback]
-    other_way = "Or use hosts that exist: --hosts n1,n2,n3."
-    return UsageError("\n".join([f"{problem} ({failure})", *lines, other_way]))
+    other_way = Message("Or use hosts that exist: ", Option("hosts", "n1,n2,n3"), ".")
+    return UsageError(joined("\n", [f"{problem} ({failure})", *lines, other_way]))
 
 
 def _restrictions(is_root: bool) -> Iterator[str]:

@@ -192,6 +192,8 @@ def _run_init(
             os.waitpid(process, 0)
         linux.ip([f"link set n{number} master br0 up" for number in range(1, hosts + 1)])
         report.send(b"bridged")
+    except container_host.NoEngine as error:
+        report.send(f"no-engine {error}".encode())
     except BaseException as error:  # noqa: BLE001 - reported to the supervisor, which ends the lab
         report.send(f"failed {error}".encode())
     report.close()
@@ -224,13 +226,15 @@ def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_
             data, ancillary, _, _ = reports.recvmsg(1 << 16, socket.CMSG_SPACE(12), socket.MSG_DONTWAIT)
         except BlockingIOError:
             continue
-        message = data.decode()
-        if message.startswith("ready "):
-            pids[message[len("ready ") :]] = struct.unpack("iii", ancillary[0][2][:12])[0]
-        elif message == "bridged":
+        kind, _, text = data.decode().partition(" ")
+        if kind == "ready":
+            pids[text] = struct.unpack("iii", ancillary[0][2][:12])[0]
+        elif kind == "bridged":
             bridged = True
+        elif kind == "no-engine":
+            raise container_host.NoEngine(text)
         else:
-            raise _Failed(message[len("failed ") :] or "the hosts ended while they were made")
+            raise _Failed(text or "the hosts ended while they were made")
     stop_events.unregister(reports)
     return pids
 
@@ -352,7 +356,7 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
         os.close(out)
         stop_events.poll()
     except (_Failed, OSError) as error:
-        _report(out, error=str(error))
+        _report(out, error=str(error), no_engine=isinstance(error, container_host.NoEngine))
         return 1
     finally:
         if init > 0:

@@ -26,11 +26,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 
 _SSH_G_DEADLINE_S = 20.0
 
-OPENSSH_INSTEAD = 'Let OpenSSH itself connect: --ssh openssh (in a plan: ssh = "openssh" under [hosts]).'
+OPENSSH_INSTEAD = Message(
+    "Let OpenSSH itself connect: ", Option("ssh", "openssh"), ' (in a plan: ssh = "openssh" under [hosts]).'
+)
 """The advice wherever this code does less than OpenSSH."""
 
 _ONLY_OPENSSH = {

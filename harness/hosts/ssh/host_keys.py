@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 
 from paramiko import HostKeys, PKey, Transport
 
-from onethrone.harness import HostError
+from onethrone.harness import HostError, Message
 from onethrone.harness.common import files
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
 
@@ -123,9 +123,11 @@ def check_host_key(endpoint: Endpoint, key: PKey, accept_new: bool, *, loopback:
         raise HostError(
             endpoint.name,
             f"the host key is {'revoked' if blob in keys.revoked else 'not the known one'}: {presented}",
-            remedy=f"Either this is another host, or it was reinstalled; in the latter case remove the key of "
-            f"{name} from {file_names} (ssh-keygen -R)."
-            + (f"  StrictHostKeyChecking no: {OPENSSH_INSTEAD}" if endpoint.host_key_policy == "no" else ""),
+            remedy=Message(
+                f"Either this is another host, or it was reinstalled; in the latter case remove the key of "
+                f"{name} from {file_names} (ssh-keygen -R).",
+                Message("  StrictHostKeyChecking no: ", OPENSSH_INSTEAD) if endpoint.host_key_policy == "no" else "",
+            ),
         )
     for other in bare:
         bare_keys = known_keys(endpoint, other)

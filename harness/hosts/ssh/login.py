@@ -27,6 +27,7 @@ import paramiko
 from paramiko import ECDSAKey, Ed25519Key, Message, PKey, RSAKey, SSHException, Transport
 from paramiko.agent import ALGORITHM_FLAG_MAP
 
+from onethrone import harness
 from onethrone.harness import HostError
 from onethrone.harness.common import files
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
@@ -114,9 +115,12 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
         endpoint.name,
         f"{endpoint.user} could not log in" + (f": the host also asks for {', '.join(allowed)}" if allowed else ""),
         output="; ".join(attempts) or "there was no key to try",
-        remedy=f"Put a public key in the host's authorized_keys of {endpoint.user}, and its private half in the "
-        "OpenSSH config (IdentityFile) or in an agent; a key with a passphrase must be in an agent.  "
-        f"Security keys (FIDO), GSSAPI and host-based logins are OpenSSH's alone.  {OPENSSH_INSTEAD}",
+        remedy=harness.Message(
+            f"Put a public key in the host's authorized_keys of {endpoint.user}, and its private half in the "
+            "OpenSSH config (IdentityFile) or in an agent; a key with a passphrase must be in an agent.  "
+            "Security keys (FIDO), GSSAPI and host-based logins are OpenSSH's alone.  ",
+            OPENSSH_INSTEAD,
+        ),
     )
 
 

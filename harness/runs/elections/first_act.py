@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
@@ -33,20 +33,29 @@ NEAR_MISSES = 3
 
 _NEAR_MISS = re.compile(r"(?<![\w-])ACT(?![a-zA-Z-])|^\W*(?i:act|acting)\W*\d*\W*$")
 _LOGS = "No fault was injected. The logs are in {}."
+_OR_PROGRAMS = ", or name it under [programs] in a system file."
 _CONTRACT = "A candidate must print the line ACT, or ACT and a fencing token, several times a second while it leads."
 
 
 class NoAct(UsageError):
     """No candidate acted in a way that can be judged, so there is nothing to test."""
 
-    last_line = ""
-    """What a candidate printed last."""
+    def __init__(
+        self, headline: str, *, remedy: Text, host: str = "", output: Sequence[str] = (), where: str = ""
+    ) -> None:
+        """`output` is what the candidate on `host` printed, if that may explain it."""
+        self.headline = headline
+        last = list(dict.fromkeys(reversed(output)))[:QUOTED_LINES]  # each life of a process repeats them
+        self.quotes = tuple(printable(line) for line in reversed(last))
+        heading = f"The end of the output of {host}:" if output else host and "The candidates printed nothing."
+        super().__init__(
+            joined("\n", [headline, heading, *(f"  | {line}" for line in self.quotes)]), where=where, remedy=remedy
+        )
 
     @property
     def brief(self) -> str:
         """The problem on one line."""
-        problem = self.message.partition("\n")[0]
-        return f"{problem}; it last printed: {self.last_line}" if self.last_line else problem
+        return f"{self.headline}; it last printed: {self.quotes[-1]}" if self.quotes else self.headline
 
 
 def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
@@ -89,14 +98,14 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
     host = max(output, key=lambda name: bool(output[name]))
     end = monitor.last_stop(host)
     how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "by a signal"
-    remedy = "A candidate must keep running in the foreground, also while it waits for the lease."
+    remedy: Text = "A candidate must keep running in the foreground, also while it waits for the lease."
     if end.get("code") in programs.UNRUNNABLE_CODES:
         problem = f"the candidate's command cannot be run: it ends {how}"
-        remedy = f"{programs.HIDDEN}\n  Send what it needs with --upload, or name it under [programs] in a system file."
+        remedy = Message(f"{programs.HIDDEN}\n  Send what it needs with ", Option("upload"), _OR_PROGRAMS)
     else:
         problem = f"no candidate acted: each one ended {EXITS_MAX} times, {host} {how}"
         if any(re.search("No module named|Cannot find (module|package)", line) for line in output[host]):
-            remedy = "Send what it lacks with --pypi or --upload, or name it under [programs] in a system file."
+            remedy = Message("Send what it lacks with ", Option("pypi"), " or ", Option("upload"), _OR_PROGRAMS)
     return _error(problem, host, output[host], remedy, logs)
 
 
@@ -120,11 +129,5 @@ def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -
     )
 
 
-def _error(problem: str, host: str, lines: Sequence[str], remedy: str, logs: str) -> NoAct:
-    last = list(dict.fromkeys(reversed(lines)))[:QUOTED_LINES]  # each life of a process repeats them
-    quoted = [f"  | {printable(line)}" for line in reversed(last)]
-    heading = f"The end of the output of {host}:" if quoted else "The candidates printed nothing."
-    remedy = f"{remedy}\n  {_LOGS.format(logs)}"
-    error = NoAct("\n".join([problem, heading, *quoted]), remedy=remedy)
-    error.last_line = printable(lines[-1]) if lines else ""
-    return error
+def _error(problem: str, host: str, lines: Sequence[str], remedy: Text, logs: str) -> NoAct:
+    return NoAct(problem, remedy=Message(remedy, f"\n  {_LOGS.format(logs)}"), host=host, output=lines)

@@ -82,7 +82,8 @@ class Controller:
             return {"error": encode_error(HarnessError(f"the cluster's controller was {error}"))}
         except Exception as error:  # noqa: BLE001 - the test's process raises it
             return {"error": encode_error(error)}
-        return {"folder": str(outcome.folder.path.absolute()), "failure": outcome.failure, "repair": outcome.repair}
+        failure = outcome.spelled_failure(harness.as_keyword)
+        return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
 
     def _execute(self, options: Options, custom_code: Message, import_path: list[str]) -> run.RunOutcome:
         # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.

@@ -72,6 +72,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
             restart_s=spec.restart_s,
             reader=(*program, "read"),
             clock="wall",
+            takes_wrappers=True,
         ),
         parser=partial(acts.CandidateLogParser, spec.patterns.get("error", ()), probed=bool(spec.probe)),
         files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: partial(_configuration, spec)},

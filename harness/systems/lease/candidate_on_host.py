@@ -242,7 +242,8 @@ class Life:
             os.setuid(commands.credentials["user"])
         # With the trap, the shell waits for its command after SIGTERM, and exits with that command's code.
         script = f"trap exit TERM; {commands.config['start']}"
-        os.execvpe("sh", ["sh", "-c", script], commands.environment())
+        argv = [*commands.config["wrappers"], "sh", "-c", script]
+        os.execvpe(argv[0], argv, commands.environment())
 
 
 def open_lock(commands: common.Commands) -> int:
@@ -571,13 +572,14 @@ class Reader:
                 )
 
 
-def main(config_path: str, role: str) -> int:
+def main(config_path: str, role: str, *wrappers: str) -> int:
     try:
         commands = common.Commands(config_path)
     except KeyError as error:
         print(f"error: the candidate runs as a user that this host does not have: {error}", flush=True)
         return 1
     commands.config["env"] = {**ENVIRONMENT, **commands.config["env"]}
+    commands.config["wrappers"] = wrappers
     if role == "run":
         return run(commands)
     Reader(commands).run()

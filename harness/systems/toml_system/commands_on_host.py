@@ -315,7 +315,7 @@ def supervise(server: subprocess.Popen[bytes]) -> None:
             server.wait()
 
 
-def start(commands: Commands) -> subprocess.Popen[bytes]:
+def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[bytes]:
     """Start the server, and the threads that run beside it."""
     config = commands.config
     commands.chown(1)  # a server may open /dev/stdout again
@@ -324,7 +324,7 @@ def start(commands: Commands) -> subprocess.Popen[bytes]:
         log_event(started=os.getpid(), held=held)  # first, or the server's first lines would belong to its predecessor
     for name in config.get("log_files", ()):
         commands.follow(name)
-    server = commands.spawn(["sh", "-c", config["start"]])
+    server = commands.spawn([*wrappers, "sh", "-c", config["start"]])
     for wanted, task in (
         (held, commands.wait_until_ready),
         (config.get("poll"), commands.poll_forever),
@@ -336,7 +336,7 @@ def start(commands: Commands) -> subprocess.Popen[bytes]:
     return server
 
 
-def main(config_path: str) -> int:
+def main(config_path: str, *wrappers: str) -> int:
     try:
         commands = Commands(config_path)
     except KeyError as error:
@@ -350,7 +350,7 @@ def main(config_path: str) -> int:
     commands.mark_running()
     signal.signal(signal.SIGTERM, lambda *_: None)  # the server gets it, too, and we exit when it does
     become_subreaper()
-    server = start(commands)
+    server = start(commands, wrappers)
     supervise(server)
     if commands.config.get("log_files"):
         time.sleep(5 * FOLLOW_PERIOD_S)  # its last lines say why it exited
@@ -359,6 +359,6 @@ def main(config_path: str) -> int:
 
 
 if __name__ == "__main__":
-    code = main(sys.argv[1])
+    code = main(*sys.argv[1:])
     sys.stdout.flush()
     os._exit(code)  # threads may be in the middle of a command

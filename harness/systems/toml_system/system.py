@@ -111,7 +111,7 @@ def with_settings(file: File, parse_with: Callable[[Mapping[str, Any]], File], v
         return parse_with(values) if changed else file
     except UsageError as error:
         remedy = f"The file is valid with its defaults, so check what you set: {', '.join(changed)}."
-        raise UsageError(error.message, where=error.where, remedy=remedy) from None
+        raise UsageError(error.texts["message"], where=error.texts["where"], remedy=remedy) from None
 
 
 def first_comment(path: Path) -> str:
@@ -185,7 +185,7 @@ class TomlSystem:
         data_dir = fill(file.data_dir, values)
         return ServerSpec(
             identity=values["id"],
-            command=Command(argv, directory, f"{directory}/{LOG}"),
+            command=Command(argv, directory, f"{directory}/{LOG}", takes_wrappers=True),
             parser=partial(self._parser, host),
             files={
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,

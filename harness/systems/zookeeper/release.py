@@ -56,7 +56,7 @@ JARS_MAX = 500
 _PLACEHOLDER = "{version}"
 _NOT_FETCHED = (
     "version: ZooKeeper's releases are not fetched; unpack each, and say where they are, as in "
-    "--system zookeeper@3.9.4 --set 'jars=/opt/apache-zookeeper-{version}-bin'"
+    "zookeeper@3.9.4 with the setting jars=/opt/apache-zookeeper-{version}-bin"
 )
 _SERVER = "org/apache/zookeeper/server/quorum/QuorumPeerMain.class"
 _LOGGERS = ("logback-classic", "slf4j-log4j12", "slf4j-reload4j")
@@ -118,7 +118,7 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
             if self.version and _PLACEHOLDER not in self.jars:
                 problems.append(_NOT_FETCHED)
             elif _PLACEHOLDER in self.jars and not self.version:
-                problems.append("jars: it contains {version}, so name the release, as in --system zookeeper@3.9.4")
+                problems.append("jars: it contains {version}, so name the release, as in zookeeper@3.9.4")
             elif self.jars:
                 release(self.folder)
         except InvalidRelease as error:

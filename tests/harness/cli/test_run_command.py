@@ -12,7 +12,7 @@ import click
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness import UsageError
+from onethrone.harness import HostError, Message, Option, UsageError, as_keyword
 from onethrone.harness.cli import run
 from onethrone.harness.cli.commands import main, onethrone
 from onethrone.harness.common.progress import Progress
@@ -101,6 +101,13 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
         for result in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
     ]
     assert output == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
+
+
+def test_a_failure_names_keywords_for_python_and_leaves_a_quotation_alone(tmp_path: Path) -> None:
+    good().write(tmp_path / "history.jsonl")
+    error = HostError("n1", "it failed", output="unknown flag --name", remedy=Message("Add ", Option("keep", True)))
+    outcome = runs.RunOutcome(check(tmp_path), RunFolder(tmp_path, tmp_path), str(error), error=error)
+    assert outcome.spelled_failure(as_keyword) == "n1: it failed\n  output: unknown flag --name\n  Add keep=True"
 
 
 @pytest.mark.parametrize(("system", "length_s"), [("onethrone", 60), ("etcd", 60), ("nats", 300), ("zookeeper", 480)])

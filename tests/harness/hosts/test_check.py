@@ -105,7 +105,9 @@ def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_re
         first, second = check_hosts(list(lab.hosts), lab.ssh_config)
 
     def remedy(report: HostReport, capability: str) -> str:
-        return "".join(finding.remedy for finding in report.findings if finding.what.startswith(f"no {capability} "))
+        return "".join(
+            str(finding.remedy) for finding in report.findings if finding.what.startswith(f"no {capability} ")
+        )
 
     assert "--cap-add SYS_ADMIN" in remedy(first, "mount")
     for capability in ("nft", "tbf", "frames"):
@@ -161,7 +163,7 @@ def test_the_text_names_every_host_with_its_remedies(reports: dict[str, HostRepo
     text = render(list(reports.values()))
     assert f"{NO_PYTHON}: unusable" in text
     for report in reports.values():
-        assert all(finding.remedy in text for finding in report.findings if finding.level != "fine")
+        assert all(str(finding.remedy) in text for finding in report.findings if finding.level != "fine")
 
 
 @pytest.mark.parametrize(("names", "status"), [(f"{FINE},{STUNTED}", 0), (f"{FINE},{GONE}", 254), ("", 254)])

@@ -169,7 +169,7 @@ def test_a_refusal_is_one_line_in_sudos_own_words_with_what_to_do(
     assert not report.usable
     (finding,) = [finding for finding in report.findings if finding.level == "unusable"]
     assert message in finding.what
-    assert remedy in finding.remedy
+    assert remedy in str(finding.remedy)
     assert "\n" not in finding.what
 
 

@@ -172,7 +172,7 @@ def test_only_the_release_of_an_import_gives_way_to_the_nearest(
     assert guessed_release.available(plan, tmp_path / "plan.toml") == (plan, [])
     (tmp_path / "incident.json").write_text("{}")
     changed, (notice,) = guessed_release.available(plan, tmp_path / "plan.toml")
-    assert (getattr(changed.system_settings, "version", ""), "3.4.23" in notice) == ("3.4.16", True)
+    assert (getattr(changed.system_settings, "version", ""), "3.4.23" in str(notice)) == ("3.4.16", True)
     assert doctest.testmod(guessed_release) == (0, 1)
 
 

@@ -395,7 +395,7 @@ def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys:
         (tmp_path / "history.jsonl").write_text(json.dumps(first | {"value": tested}) + "\n")
         assert simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results") == code
     assert "this run tested etcd" in capsys.readouterr().err
-    assert "tested onethrone with the planted bug forgets-epoch" in source_plan(None, tmp_path, "lab:3")[1][0]
+    assert "tested onethrone with the planted bug forgets-epoch" in str(source_plan(None, tmp_path, "lab:3")[1][0])
 
 
 def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import itertools
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -28,7 +29,13 @@ class Running:
     """A candidate that the injector of n1 has started."""
 
     def __init__(
-        self, hosts: Ensemble, start: str, skewed: bool = False, late_reader: bool = False, **fields: Any
+        self,
+        hosts: Ensemble,
+        start: str,
+        skewed: bool = False,
+        late_reader: bool = False,
+        wrappers: Sequence[Sequence[str]] = (),
+        **fields: Any,
     ) -> None:
         self.hosts = hosts
         self.directory = f"/var/tmp/candidate{next(_NUMBERS)}"
@@ -36,11 +43,11 @@ class Running:
         hosts.sh("n1", f"mkdir -m 755 {self.directory}")
         for path, content in self.candidate.read_files().items():
             hosts.remotes["n1"].put(content, f"{self.directory}/{path}", 0o644)
-        command = self.candidate.command
+        command, argv = self.candidate.command, replace(self.candidate, wrappers=wrappers).argv
         hosts.seen.lines.clear()
         hosts.seen.events.clear()
         hosts.injectors["n1"].tail(self.directory, command.output)
-        server: dict[str, Any] = {"argv": command.argv, "reader": command.reader, "restart_s": command.restart_s}
+        server: dict[str, Any] = {"argv": argv, "reader": command.reader, "restart_s": command.restart_s}
         if late_reader:
             server["reader"] = ["sh", "-c", 'sleep 0.5; exec "$@"', "sh", *command.reader]
         server["clock"] = command.clock if skewed else None
@@ -313,3 +320,11 @@ def test_each_change_of_ready_is_reported(hosts: Ensemble) -> None:
     run = Running(hosts, ACTS, ready="test -e tried || { touch tried; false; }")
     wait_for(lambda: len(run.ops("ready")) == 2, "two outcomes of `ready`")
     assert [op.fields for op in run.ops("ready")] == [{"ready": False}, {"ready": True}]
+
+
+def test_wrappers_apply_to_the_candidate_and_not_to_its_supervisor(hosts: Ensemble) -> None:
+    start = 'echo "$MARK, $(grep -c MARK= /proc/$PPID/environ)"; exec sleep 4712'
+    run = Running(hosts, start, wrappers=[("env", "MARK=wrapped")])
+    wait_for(lambda: any(line.startswith("wrapped") for line in run.lines), "its line")
+    run.end()
+    assert "wrapped, 0" in run.lines

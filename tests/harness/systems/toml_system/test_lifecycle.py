@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -53,9 +54,9 @@ class Servers:
             for name, content in self.system.server(host).read_files().items():
                 (root / host / name).write_bytes(content)
 
-    def start(self, host: str = "n1") -> subprocess.Popen[bytes]:
+    def start(self, host: str = "n1", wrappers: Sequence[Sequence[str]] = ()) -> subprocess.Popen[bytes]:
         with (self.root / host / "server.log").open("ab") as log:
-            argv = [self._python, *self.system.server(host).argv[1:]]
+            argv = [self._python, *replace(self.system.server(host), wrappers=wrappers).argv[1:]]
             self._processes[host] = subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True, umask=0o077)
         return self._processes[host]
 
@@ -167,6 +168,12 @@ def test_an_init_that_never_succeeds_is_quoted(create: Create, init: str, messag
     servers.start()
     servers.step("n1", 0)
     assert servers.step("n1", 1, within_s=3)[1] == f"`init` did not succeed within 3 s {message}"
+
+
+def test_wrappers_apply_to_the_server_and_not_to_its_supervisor(create: Create) -> None:
+    servers = create("""start = 'echo "server: $MARK, supervisor: $(grep -c MARK= /proc/$PPID/environ)"'""")
+    servers.start(wrappers=[("env", "MARK=wrapped")]).wait(PATIENT_S)
+    assert "server: wrapped, supervisor: 0" in (servers.root / "n1/server.log").read_text()
 
 
 def test_a_server_that_exits_ends_the_initialization_with_its_last_words(create: Create) -> None:
