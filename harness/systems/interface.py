@@ -363,7 +363,7 @@ class Command:
             fault reaches it, and it lasts as long as the run.
         clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
         takes_wrappers: The program is a supervisor.  It gets `ServerSpec.wrappers` as more arguments, and starts the
-            real server through them.
+            real server through them, as the server's user.
     """
 
     argv: tuple[str, ...]

@@ -323,8 +323,8 @@ def test_each_change_of_ready_is_reported(hosts: Ensemble) -> None:
 
 
 def test_wrappers_apply_to_the_candidate_and_not_to_its_supervisor(hosts: Ensemble) -> None:
-    start = 'echo "$MARK, $(grep -c MARK= /proc/$PPID/environ)"; exec sleep 4712'
-    run = Running(hosts, start, wrappers=[("env", "MARK=wrapped")])
+    start = 'test "$WRAPPED_IN" = "$PWD"; echo "wrapped, $?"; exec sleep 4712'
+    run = Running(hosts, start, wrappers=[("sh", "-c", 'WRAPPED_IN=$PWD exec "$@"', "sh")])
     wait_for(lambda: any(line.startswith("wrapped") for line in run.lines), "its line")
     run.end()
     assert "wrapped, 0" in run.lines

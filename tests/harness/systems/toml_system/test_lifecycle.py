@@ -171,9 +171,9 @@ def test_an_init_that_never_succeeds_is_quoted(create: Create, init: str, messag
 
 
 def test_wrappers_apply_to_the_server_and_not_to_its_supervisor(create: Create) -> None:
-    servers = create("""start = 'echo "server: $MARK, supervisor: $(grep -c MARK= /proc/$PPID/environ)"'""")
-    servers.start(wrappers=[("env", "MARK=wrapped")]).wait(PATIENT_S)
-    assert "server: wrapped, supervisor: 0" in (servers.root / "n1/server.log").read_text()
+    servers = create("""start = 'test "$WRAPPED_IN" = "$PWD" && echo wrapped in its own folder'""")
+    servers.start(wrappers=[("sh", "-c", 'WRAPPED_IN=$PWD exec "$@"', "sh")]).wait(PATIENT_S)
+    assert "wrapped in its own folder" in (servers.root / "n1/server.log").read_text()
 
 
 def test_a_server_that_exits_ends_the_initialization_with_its_last_words(create: Create) -> None:
