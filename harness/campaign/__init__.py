@@ -10,7 +10,7 @@
     state              the journal and its totals, kept in step; plans new jobs and limits disk use
     retention          which passing runs are kept
     batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
-    outcome, coverage  what a job leaves to be counted (`lease_coverage`: where candidates compete for a lease)
+    outcome, coverage  what a job leaves to be counted
     follow_up          replays and shrinks the first failure of each group
     host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
     verdict            valid, invalid or unknown

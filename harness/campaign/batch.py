@@ -234,7 +234,7 @@ def save_run(folder: Path) -> None:
 
 def coverage_of(run: SimulatedRun, job: Job) -> coverage.Coverage:
     """The coverage of one simulated run."""
-    covered = coverage.of([msgspec.structs.replace(op) for op in run.ops if op.process.__class__ is not int])
+    covered = coverage.of(run.ops)
     drawn = coverage.checksum(run.planned)
     for election in covered.slowest:
         election.run, election.seed, election.drawn = f"seed {run.seed}", run.seed, drawn

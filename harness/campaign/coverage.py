@@ -1,6 +1,6 @@
 """What a run covered, counted from its history in one pass.
 
-The history is read in order of time, beside the checkers' own model of the ensemble. These are counted:
+The history is read in order of time, into its timeline and the checker's account of time. These are counted:
 
 *   `faults`      kind -> its target ("leader", "follower", ...) -> how often it was verified;
 *   `refused`     kind -> how often it did not take effect, or was not verified;
@@ -20,6 +20,10 @@ numbers, and quantiles are accurate to 6 %.
 
 In a run with many groups, states and elections are those of the last group that was created before the faults.
 
+Where candidates compete for a lease, a fault's victims are *acting*, *waiting* or *in the store*. An election is a
+takeover by another candidate. It lasts from the fault that cost the old holder its lease to the first act of the new
+one, as in `failover`, so a takeover that no fault explains has no length. There are no partitions or abstract states.
+
 Example: `read_history(path)` of a run in which the leader was killed once:
 
     faults {"kill": {"leader": 1}}, victims {"kill": {"leading broadcast": 1}}
@@ -30,17 +34,20 @@ from __future__ import annotations
 import math
 import zlib
 from collections.abc import Collection, Iterable
+from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import Op, ReorderBuffer, read
-from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp, Started, State, Stopped
+from onethrone.checker.history import Op, read
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.campaign.journal import Amount, Measure
+from onethrone.harness.common.lease_leaderships import SILENCE_NS
+from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
+from onethrone.harness.report.changes.takeovers import takeovers_of
+from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
@@ -141,9 +148,9 @@ class Coverage(msgspec.Struct):
     elections: dict[str, Histogram] = {}
     slowest: list[SlowElection] = []
     epochs: Amount = 0
-    """Leaders that were established."""
+    """The number of leaderships, with or without an epoch."""
     lease: bool = False
-    """Whether candidates competed for a lease (`harness.campaign.lease_coverage`)."""
+    """Whether candidates competed for a lease."""
 
     def add(self, other: Coverage) -> None:
         for name in ("faults", "victims", "partitions"):
@@ -165,6 +172,18 @@ class Coverage(msgspec.Struct):
         self.slowest.sort(key=lambda election: -election.ms)
         del self.slowest[SLOWEST:]
 
+    def record_fault(self, fault: InjectedFault, victims: Iterable[str], side: str = "") -> None:
+        """Count a fault, with the states of its victims and the leader's side of its partition."""
+        if fault.outcome == "verified":
+            target = fault.aimed_at or LINKS
+            _count_in(self.faults, fault.kind, target if target in (*TARGETS, LINKS) else SUBSTITUTE)
+            for state in victims:
+                _count_in(self.victims, fault.kind, state)
+            if side and _cuts(fault.kind):
+                _count_in(self.partitions, fault.shape, side)
+        elif fault.outcome != "armed":
+            add_counts(self.refused, {fault.kind: 1})
+
     def enter(self, state: str, count: int = 1) -> None:
         if state not in self.states and len(self.states) >= STATES_MAX:
             state = MORE
@@ -184,31 +203,38 @@ class Coverage(msgspec.Struct):
 
 def read_history(path: Path) -> Coverage:
     """The coverage of a history file, or of a run's folder.  Raises HistoryError, InvalidValue."""
-    return of(of_measured_group(read(path)))
+    history = read(path)
+    has_lease = Timeline.of(islice(history, 1)).lease is not None
+    return of_lease(Timeline.of(history)) if has_lease else of(of_measured_group(history))
 
 
 def of(ops: Iterable[Op]) -> Coverage:
-    """The coverage of these ops.  Replaces their values with typed ones.  Raises InvalidValue."""
+    """The coverage of a run whose servers elect a leader among themselves.  Raises InvalidValue."""
     reader = _CoverageReader()
-    order = ReorderBuffer()
-    for op in ops:
-        if op.process.__class__ is not int:
-            order.push(op)
-            for ready in order.pop_ready():
-                reader.feed(ready)
-    for ready in order.pop_all():
-        reader.feed(ready)
-    return reader.coverage
+    for op, account in replay_account(ops, skip_malformed=True):  # the checkers report malformed ops
+        reader.feed(op, account)
+    return reader.finish()
+
+
+def of_lease(timeline: Timeline) -> Coverage:
+    """The coverage of a run whose candidates compete for a lease."""
+    covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
+    for fault in timeline.faults.values():
+        covered.record_fault(fault, (_describe_candidate(timeline, host, fault.since) for host in fault.targets))
+    for takeover in takeovers_of(timeline):
+        if takeover.old_leader != takeover.new_leader and (cause := takeover.blame.disruption):
+            covered.record_election(max(0, takeover.until - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
+    return covered
 
 
 class _CoverageReader:
     """One pass over one history."""
 
     def __init__(self) -> None:
-        self.coverage = Coverage()
-        self.run: RunOp | None = None
-        self.cluster: ClusterState | None = None
-        self._account: TimeAccount
+        self._coverage = Coverage()
+        self._timeline = Timeline()
+        self._servers: dict[str, str] = {}
+        """The state of each server before the op that is being fed."""
         self._requested: dict[str, tuple[list[str], str]] = {}
         """Fault -> the states of its victims when it was requested, and the leader's side of a partition."""
         self._after = self._verified = "start"
@@ -217,107 +243,51 @@ class _CoverageReader:
         """The action of the nemesis after which the last election began."""
         self._state = ""
         self._links: tuple[int, str] = (-1, "")
-        self._established: dict[str, int] = {}
 
-    def feed(self, op: Op) -> None:
-        raw = op.value
-        try:
-            if not parse_value(op, self.run):
-                return
-        except InvalidValue:
-            if self.run is None:
-                raise
-            return  # the checkers report malformed ops
-        if isinstance(op.value, RunOp):
-            self.run = op.value
-            self.cluster = ClusterState(op.value)
-            self._account = TimeAccount(self.cluster, record=True)
-            return
-        cluster = self.cluster
-        assert cluster is not None
-        if op.process == "nemesis" and raw.get("step") == "start" and op.type == "invoke":
-            self._on_request(raw)
-        cluster.feed(op)
-        self._account.feed(op)
-        if op.process == "nemesis":
-            self._on_nemesis(op, raw)
-        elif isinstance(op.value, State):
-            self._count_epoch(str(op.process), op.value)
-        elif not isinstance(op.value, Started | Stopped):
-            return
-        self._count_election()
-        state = self._abstract()
-        if state != self._state:
-            self._state = state
-            self.coverage.enter(state)
+    def feed(self, op: Op, account: TimeAccount) -> None:
+        cluster = account.cluster
+        for event in self._timeline.feed(op):
+            if isinstance(event, FaultStep) and event.step != "arm":  # an armed fault only waits for its event
+                self._on_step(event, op.value.get("grudge"), cluster)
+        self._servers = {host: _describe_server(cluster, host) for host in cluster.running}
+        if op.process == "nemesis" or op.f in ("state", "started", "stopped"):
+            self._count_election(account)
+            if (state := self._abstract(cluster)) != self._state:
+                self._state = state
+                self._coverage.enter(state)
 
-    # ---- faults ----------------------------------------------------------------------------------------------------
+    def finish(self) -> Coverage:
+        for fault in self._timeline.faults.values():
+            self._coverage.record_fault(fault, *self._requested.get(fault.id, ([], "")))
+        self._coverage.epochs = len(self._timeline.leaderships)
+        return self._coverage
 
-    def _on_request(self, raw: dict[str, Any]) -> None:
-        cluster = self.cluster
-        assert cluster is not None
-        victims = [host for host in raw.get("targets") or raw.get("hosts") or () if host in cluster.running]
-        grudge = raw.get("grudge")
-        side = ""
-        if isinstance(grudge, dict):
-            drops = {(a, b) for a, others in grudge.items() for b in others}
-            side = f"{links(cluster.voters, drops)}, {self._side(drops)}"
-        self._requested[str(raw.get("fault"))] = ([self._describe(host) for host in victims], side)
+    def _on_step(self, event: FaultStep, grudge: object, cluster: ClusterState) -> None:
+        fault, step, outcome = event
+        # From its `invoke` on: a killed server may report its end before the kill is verified.
+        self._after = self._verified if outcome == "fail" else fault.kind if step == "start" else f"{fault.kind} over"
+        if outcome == "ok":
+            self._verified = self._after
+        if (step, outcome) == ("start", "invoke"):
+            side = ""
+            if isinstance(grudge, dict):
+                drops = {(a, b) for a, others in grudge.items() for b in others}
+                side = f"{links(cluster.voters, drops)}, {self._side(cluster.voters, drops)}"
+            self._requested[fault.id] = ([self._servers[host] for host in fault.targets if host in self._servers], side)
 
-    def _side(self, drops: set[tuple[str, str]]) -> str:
+    def _side(self, voters: Collection[str], drops: set[tuple[str, str]]) -> str:
         """Where the leader is when these links are cut."""
-        cluster = self.cluster
-        assert cluster is not None
-        leading = cluster.leading
-        if not leading:
+        leader = self._timeline.leaders.leader()
+        if leader is None:
             return "nobody leads"
-        leader = max(leading, key=lambda host: getattr(cluster.states[host], "epoch", 0) or 0)
-        near = [v for v in cluster.voters if v == leader or not drops & {(v, leader), (leader, v)}]
-        if len(near) == len(cluster.voters):
+        near = [v for v in voters if v == leader or not drops & {(v, leader), (leader, v)}]
+        if len(near) == len(voters):
             return "the leader untouched"
         if len(near) == 1:
             return "the leader alone"
-        return f"the leader with {'a' if cluster.quorums.is_quorum(cluster.sids(near)) else 'no'} quorum"
+        return f"the leader with {'a' if self._timeline.is_quorum(near) else 'no'} quorum"
 
-    def _on_nemesis(self, op: Op, raw: dict[str, Any]) -> None:
-        if raw.get("step") == "arm":
-            return  # it waits for its event
-        # From its `invoke` on: a killed server may report its end before the kill is verified.
-        self._after = self._verified if op.type == "fail" else op.f if raw.get("step") == "start" else f"{op.f} over"
-        if op.type == "ok":
-            self._verified = self._after
-        if raw.get("step") != "start" or op.type == "invoke":
-            return
-        states, side = self._requested.pop(str(raw.get("fault")), ([], ""))
-        if op.type != "ok" or not raw.get("evidence"):
-            self.coverage.refused[op.f] = self.coverage.refused.get(op.f, 0) + 1
-            return
-        target = str(raw.get("reason") or LINKS)
-        count_in(self.coverage.faults, op.f, target if target in TARGETS or target == LINKS else SUBSTITUTE)
-        for state in states:
-            count_in(self.coverage.victims, op.f, state)
-        if side and _cuts(op.f):
-            count_in(self.coverage.partitions, str(raw.get("shape")), side)
-
-    # ---- the ensemble ----------------------------------------------------------------------------------------------
-
-    def _describe(self, host: str) -> str:
-        cluster = self.cluster
-        assert cluster is not None
-        state = cluster.states[host]
-        if cluster.running[host] is False:
-            return "down"
-        if ("paused", host) in cluster.possible:
-            return "paused"
-        if state is None:
-            return "starting"
-        if state.role == "LOOKING":
-            return "LOOKING"
-        return f"{state.role.lower()} {state.phase or ''}".rstrip()
-
-    def _abstract(self) -> str:
-        cluster = self.cluster
-        assert cluster is not None
+    def _abstract(self, cluster: ClusterState) -> str:
         if self._links[0] != cluster.revision:
             drops = {(atom[1], atom[2]) for atom in cluster.sure if atom[0] == "drops"}
             self._links = (cluster.revision, links(cluster.voters, drops))
@@ -328,26 +298,40 @@ class _CoverageReader:
         }
         highest = max(epochs.values(), default=0)
         counts: Counts = {}
-        for host in cluster.running:
+        for host, description in self._servers.items():
             behind = min(2, highest - epochs[host]) if host in epochs else 0
-            label = f"{self._describe(host)}{f' -{behind}' if behind > 0 else ''}"
+            label = f"{description}{f' -{behind}' if behind > 0 else ''}"
             counts[label] = counts.get(label, 0) + 1
         return f"{', '.join(f'{n} {label}' for label, n in sorted(counts.items()))} | {self._links[1]}"
 
-    def _count_epoch(self, host: str, state: State) -> None:
-        if state.is_established and state.epoch is not None:
-            self.coverage.epochs += self._established.get(host) != state.epoch
-            self._established[host] = state.epoch
-
-    def _count_election(self) -> None:
-        account = self._account
+    def _count_election(self, account: TimeAccount) -> None:
         if account.elections:
             since, until, elected = account.elections.pop()
             if elected:  # a majority that was broken up before it had a leader says nothing about election times
-                self.coverage.record_election((until - since) / 1e6, self._election_after, since / 1e9)
+                self._coverage.record_election((until - since) / 1e6, self._election_after, since / 1e9)
         if account.electing_since is not None and not self._electing:
             self._election_after = self._after
         self._electing = account.electing_since is not None
+
+
+def _describe_server(cluster: ClusterState, host: str) -> str:
+    state = cluster.states[host]
+    if cluster.running[host] is False:
+        return "down"
+    if ("paused", host) in cluster.possible:
+        return "paused"
+    if state is None:
+        return "starting"
+    if state.role == "LOOKING":
+        return "LOOKING"
+    return f"{state.role.lower()} {state.phase or ''}".rstrip()
+
+
+def _describe_candidate(timeline: Timeline, host: str, time: int) -> str:
+    if host not in timeline.candidates:
+        return "in the store"
+    spans = (span for leadership in timeline.lease_leaderships.of(host) for span in leadership.spans)
+    return "acting" if any(span.since <= time <= span.until + SILENCE_NS for span in spans) else "waiting"
 
 
 # ---- links -----------------------------------------------------------------------------------------------------------
@@ -422,7 +406,7 @@ def unreached(covered: Coverage, kinds: Collection[str]) -> dict[str, list[str]]
     }
 
 
-def count_in(table: Table, row: str, column: str) -> None:
+def _count_in(table: Table, row: str, column: str) -> None:
     """Add one to a cell."""
     counts = table.setdefault(row, {})
     counts[column] = counts.get(column, 0) + 1

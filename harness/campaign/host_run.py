@@ -8,18 +8,16 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.history import HistoryError, read
+from onethrone.checker.history import HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.campaign import coverage, lease_coverage
+from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.common.exit_codes import HOSTS_FAILED
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
@@ -103,8 +101,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
     with warn_on_error(f"{run}: its coverage cannot be counted"):
         outcome.system = system_and_version(run)
         if not job.bug:
-            has_lease = verdict.election == THROUGH_LEASE
-            outcome.coverage = lease_coverage.of(Timeline.of(read(run))) if has_lease else coverage.read_history(run)
+            outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "report.html").exists():

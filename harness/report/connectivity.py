@@ -1,6 +1,6 @@
 """Which servers run, which links work, and where the healthy majority is, at every instant, as the checker knows it.
 
-The history is fed to `checker.cluster_state.ClusterState` in the order of time, and every change is recorded.  An
+`harness.results.account` replays the history, and every change of the checker's `ClusterState` is recorded.  An
 *atom* is one effect of a fault: `("drops", "n1", "n2")` means that n1 receives nothing from n2.  Its level is 0 (not in
 force), 1 (possibly: its start or its end is not verified yet) or 2 (surely).
 
@@ -21,13 +21,13 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import HistoryError, Op, ordered
-from onethrone.checker.parsing import parse_value
+from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.schema import EnsembleSettings, InvalidValue, RunOp
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.formatting import US
+from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_group
 
 CHANGES_MAX = 60_000
@@ -40,27 +40,18 @@ def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, A
     group = timeline.group
     ops = history if group is None else of_group(history, group, timeline.members.get(group, ()))
     until: int | None = None
-    run: RunOp | None = None
-    account: TimeAccount | None = None
+    account, revision = TimeAccount(ClusterState(RunOp({}, EnsembleSettings()))), None
     try:
-        for op in ordered(ops):
-            if isinstance(op.process, int) or not parse_value(op, run):
-                continue
-            if isinstance(op.value, RunOp) and run is None:
-                run = op.value
-                account = TimeAccount(ClusterState(run), record=True)
-            elif account is not None:
-                cluster, before = account.cluster, account.cluster.revision
-                cluster.feed(op)
-                account.feed(op)
-                if until is None and cluster.revision != before:
-                    changes.record(cluster)
-                    until = cluster.now // US if changes.count > CHANGES_MAX else None
+        for _, account in replay_account(ops):
+            cluster = account.cluster
+            if until is None and revision not in (None, cluster.revision):
+                changes.record(cluster)
+                until = cluster.now // US if changes.count > CHANGES_MAX else None
+            revision = cluster.revision
     except (HistoryError, InvalidValue, msgspec.ValidationError):
         # The verdict says what is wrong with such a history.  The columns end here.
         if until is None:
-            until = 0 if account is None else account.cluster.now // US
-    account = account or TimeAccount(ClusterState(RunOp({}, EnsembleSettings())))
+            until = account.cluster.now // US
     account.close(account.cluster.now)
     return changes.columns() | {"until": until}, account
 

@@ -6,8 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from heapq import merge
 
-import msgspec
-
 from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
@@ -44,5 +42,5 @@ def _of_group(ops: list[Op], group: str | None) -> Sequence[LeaderChange]:
     timeline = Timeline.of(ops, group)
     if timeline.lease:
         return lease_changes(timeline)
-    _, account = connectivity(map(msgspec.structs.replace, ops), timeline)  # copies, since it parses ops in place
+    _, account = connectivity(ops, timeline)
     return elections_of(timeline, account)

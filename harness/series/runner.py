@@ -193,7 +193,7 @@ def resumable(folder: RunFolder, command: str, noun: str, progress: Progress) ->
         try:
             with folder.in_progress(has_verdict=False):
                 yield series
-        except BaseException:
+        except BaseException:  # Ctrl-C, too: whatever ends the series, its runs so far can be resumed
             progress.log(f"continue with: onethrone {command} --resume {shlex.quote(str(folder.path))}")
             raise
 

@@ -74,7 +74,7 @@ def refusal(why: str) -> Ending:
 
 
 def stop_controller(worker: LabWorker, hit: Hit) -> None:
-    """So long that the injectors undo every fault meanwhile."""
+    """Stop the controller until the injectors have undone every fault by themselves."""
     os.kill(hit.pid, signal.SIGSTOP)
     time.sleep(1.5 * HEAL_AFTER_S)
     os.kill(hit.pid, signal.SIGCONT)

@@ -173,7 +173,7 @@ class _ServerRounds(RoundsReader):
     def __init__(self, name: str, ops: Sequence[Op], writes: list[int]) -> None:
         super().__init__(name, ops)
         self._writes = writes
-        _, self._account = connectivity(map(replace, ops), self.timeline)  # copies, since it parses ops in place
+        _, self._account = connectivity(ops, self.timeline)
         self._changes = [change.plain() for change in elections_of(self.timeline, self._account) if change.old_leader]
 
     def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:

@@ -101,6 +101,18 @@ def test_a_partition_is_counted_by_what_it_leaves_and_where_the_leader_is(tmp_pa
     assert any(state.endswith("| clean 2+1") for state in result.states)
 
 
+@pytest.mark.parametrize(("stale", "new"), [("n1", "n3"), ("n3", "n1")])
+def test_without_epochs_the_newer_leader_counts_whatever_its_name(stale: str, new: str, tmp_path: Path) -> None:
+    story = Story(3, unjudged=["unique-leader"])
+    for host, at in ((stale, 0.5), (new, 1.0)):
+        story.state(host, "LEADING", "broadcast", at=at, leader=story.sid(host), established=True)
+    effects = cut(new, f"n2 {stale}")
+    hit(story, "partition", new, at=2.0, until=3.0, effects=effects, shape="isolate", grudge=effects[0]["drops"])
+    result = read(story, tmp_path)
+    assert result.partitions == {"isolate": {"clean 2+1, the leader alone": 1}}
+    assert result.epochs == 2
+
+
 def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
     story = Story(3)
     reason = "leader (nobody leads: a random one)"

@@ -11,7 +11,7 @@ import pytest
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import lease_coverage, terminal
+from onethrone.harness.campaign import coverage, terminal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign import report as campaign_report
 from onethrone.harness.campaign.journal import CampaignJournal, Job
@@ -232,7 +232,7 @@ def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_pa
 
 
 def test_a_campaign_counts_takeovers_by_the_fault_that_caused_them() -> None:
-    covered = lease_coverage.of(Timeline.of(taken_over(7).cuts("n4", 25, 26, "refuse").ops))
+    covered = coverage.of_lease(Timeline.of(taken_over(7).cuts("n4", 25, 26, "refuse").ops))
     assert covered.victims == {"partition": {"acting": 1}, "refuse": {"waiting": 1}}
     assert {after: times.max_ms for after, times in covered.elections.items()} == {"partition": 5000}
     assert covered.epochs == 2

@@ -124,8 +124,8 @@ def test_runs_that_the_journal_lacks_are_recorded_once(tmp_path: Path) -> None:
     (tmp_path / "runs/a/latest").symlink_to("complete")
     for _ in range(2):
         with series_in(tmp_path) as series:
-            found = [(record.run, record.interrupted, record.outcome("durability")) for record in series.records]
-        assert found == [("runs/a/complete", False, "held"), ("runs/a/killed", True, "unknown")]
+            outcomes = [(record.run, record.interrupted, record.outcome("durability")) for record in series.records]
+        assert outcomes == [("runs/a/complete", False, "held"), ("runs/a/killed", True, "unknown")]
 
 
 def test_a_folder_is_open_in_one_process_at_a_time(tmp_path: Path) -> None:
