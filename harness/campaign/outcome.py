@@ -16,7 +16,6 @@ from typing import Self
 import msgspec
 
 from onethrone.checker.catalog import legacy_name
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import ReportedError
@@ -268,10 +267,7 @@ def save(outcome: JobOutcome, folder: Path) -> None:
 
 def load(folder: Path) -> JobOutcome | None:
     """The outcome in a job's folder; None if it is missing or unreadable."""
-    try:
-        return msgspec.json.decode(files.read(folder / FILE), type=JobOutcome)
-    except (OSError, *JSON_ERRORS):
-        return None
+    return files.read_record(folder / FILE, JobOutcome)
 
 
 def size_of(folder: Path) -> int:

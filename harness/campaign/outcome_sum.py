@@ -12,7 +12,6 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.reported_errors import ReportedError, describe_count
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign import outcome as outcomes
@@ -211,10 +210,7 @@ def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcom
 
 
 def _load(campaign: Path) -> OutcomeSum:
-    try:
-        return msgspec.json.decode(files.read(campaign / CACHE), type=OutcomeSum)
-    except (OSError, *JSON_ERRORS):
-        return OutcomeSum()
+    return files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
 
 
 def _save(aggregate: OutcomeSum, campaign: Path) -> None:

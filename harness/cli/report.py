@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -180,10 +179,5 @@ def _open_output(out: Path | None) -> Iterator[IO[bytes]]:
         with out.open("wb") as file:
             yield file
         return
-    temporary = files.temporary_path(out)
-    try:
-        with temporary.open("wb") as file:
-            yield file
-        os.replace(temporary, out)
-    finally:
-        temporary.unlink(missing_ok=True)
+    with files.replacing(out) as partial_path, partial_path.open("wb") as file:
+        yield file

@@ -17,9 +17,14 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeVar
 
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
+
+T = TypeVar("T")
 
 PACK_SUFFIX = ".zip"
 """The suffix of a run in one file (`harness.results.packed_run`)."""
@@ -39,6 +44,14 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
             if size > bytes_max:
                 raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MB", str(path))
     return b"".join(parts)
+
+
+def read_record(path: Path, kind: type[T]) -> T | None:
+    """A JSON file as this type; None if it is missing, unreadable or damaged."""
+    try:
+        return msgspec.json.decode(read(path), type=kind)
+    except (OSError, *JSON_ERRORS):
+        return None
 
 
 def open_below(folder: Path, name: str) -> IO[bytes]:
@@ -79,11 +92,18 @@ def temporary_path(path: Path) -> Path:
     return path.parent / f".{path.name}.{secrets.token_hex(6)}"
 
 
-def write_atomically(path: Path, data: bytes) -> None:
-    """Write the whole file or none of it.  Raises OSError."""
+@contextlib.contextmanager
+def replacing(path: Path) -> Iterator[Path]:
+    """A path to write to.  That file replaces `path` if the block succeeds, and is removed otherwise."""
     partial_path = temporary_path(path)
     try:
-        partial_path.write_bytes(data)
+        yield partial_path
         partial_path.replace(path)
     finally:
         partial_path.unlink(missing_ok=True)
+
+
+def write_atomically(path: Path, data: bytes) -> None:
+    """Write the whole file or none of it.  Raises OSError."""
+    with replacing(path) as partial_path:
+        partial_path.write_bytes(data)

@@ -228,24 +228,19 @@ class Exploration:
 
     def save(self, path: Path) -> None:
         """Save the exploration atomically. Raises OSError."""
-        partial_file = files.temporary_path(path)
-        try:
-            with partial_file.open("w+b") as file:
-                body_at = file.write(_header() + bytes(_DIGEST_BYTES + provenance.SEAL_BYTES))
-                pickle.dump((self.space.fresh_copy(), {name: getattr(self, name) for name in _SAVED}), file)
-                for index in range(self.shards):
-                    first = True
-                    while piece := self._shards.one(index, Shard.next_piece, first):
-                        pickle.dump(piece, file)
-                        first = False
-                pickle.dump(None, file)
-                file.seek(body_at)
-                digest = _digest(file)
-                file.seek(0)
-                file.write(_header() + digest + provenance.seal(digest))
-            partial_file.replace(path)
-        finally:
-            partial_file.unlink(missing_ok=True)
+        with files.replacing(path) as partial_path, partial_path.open("w+b") as file:
+            body_at = file.write(_header() + bytes(_DIGEST_BYTES + provenance.SEAL_BYTES))
+            pickle.dump((self.space.fresh_copy(), {name: getattr(self, name) for name in _SAVED}), file)
+            for index in range(self.shards):
+                first = True
+                while piece := self._shards.one(index, Shard.next_piece, first):
+                    pickle.dump(piece, file)
+                    first = False
+            pickle.dump(None, file)
+            file.seek(body_at)
+            digest = _digest(file)
+            file.seek(0)
+            file.write(_header() + digest + provenance.seal(digest))
 
     @staticmethod
     def load(path: Path, make_shards: ShardFactory = in_this_process, *, trusted: bool = False) -> Exploration:

@@ -230,7 +230,7 @@ def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None
 # --- output -----------------------------------------------------------------------------------------------------------
 
 
-def render(reports: Sequence[HostReport], *, all_findings: bool = False) -> str:
+def render(reports: Sequence[HostReport]) -> str:
     """The reports as text: what is not fine, with the remedy, and what is in one line."""
     lines = []
     for report in reports:
@@ -238,10 +238,10 @@ def render(reports: Sequence[HostReport], *, all_findings: bool = False) -> str:
         state = "unusable" if not report.usable else f"usable, lacks {lacking}" if lacking else "fine"
         lines.append(f"{report.host}: {state}")
         fine = [finding.what for finding in report.findings if finding.level == "fine"]
-        if fine and not all_findings:
+        if fine:
             lines.append(f"  fine      {'; '.join(fine)}")
         for finding in report.findings:
-            if finding.level != "fine" or all_findings:
+            if finding.level != "fine":
                 lines.append(f"  {finding.level:<9} {finding.what}")
                 if finding.remedy:
                     lines.append(f"            {finding.remedy}")

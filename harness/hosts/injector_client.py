@@ -113,7 +113,6 @@ class Injector:
         *,
         heal_after_s: float = 30.0,
         privilege: str = "",
-        python: str = "python3",
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
     ) -> None:
@@ -147,7 +146,7 @@ class Injector:
         self._archive = f"{directory}/{ARCHIVE}"
         # sudo keeps nothing of the environment, and the injector has to know what never to cut.
         keep_env = 'env SSH_CONNECTION="$SSH_CONNECTION" ' if privilege else ""
-        self._command = f"{privilege}{keep_env}{shlex.quote(python)} {shlex.quote(self._archive)}"
+        self._command = f"{privilege}{keep_env}python3 {shlex.quote(self._archive)}"
         self._on_lines = on_lines
         self._on_event = on_event
         self._lock = threading.Lock()
@@ -219,9 +218,9 @@ class Injector:
             self._reader.join(timeout=20)
         self.give_up("the controller has left")
 
-    def shutdown(self, deadline_s: float = 30.0, *, gracefully: bool = True) -> Answer:
+    def shutdown(self, deadline_s: float = 30.0) -> Answer:
         """Undo every fault, stop the servers, and end the daemon."""
-        answer = self.request("shutdown", deadline_s, gracefully=gracefully)
+        answer = self.request("shutdown", deadline_s)
         self.close()
         return answer
 

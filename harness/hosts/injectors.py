@@ -44,7 +44,6 @@ class Injectors(Mapping[str, Injector]):
         *,
         heal_after_s: float = 30.0,
         privilege: Mapping[str, str] | None = None,
-        python: str = "python3",
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
     ) -> None:
@@ -55,7 +54,6 @@ class Injectors(Mapping[str, Injector]):
                 directory,
                 heal_after_s=heal_after_s,
                 privilege=(privilege or {}).get(name, ""),
-                python=python,
                 on_lines=on_lines,
                 on_event=on_event,
             )

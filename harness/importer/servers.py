@@ -150,7 +150,6 @@ class Ensemble:
             server.peers = {name for part, name in mentions if self.named(part, name) is not server}
         _name_hosts(self.servers)
         self.servers.sort(key=lambda server: server.sid)
-        self.by_sid = {server.sid: server for server in self.servers}
         self.clusters = self._find_clusters()
         self._inner_groups = {group for part in parts for group in part.groups}
         self.groups: dict[str, dict[str, None]] = {}

@@ -72,12 +72,7 @@ def write_report(
         started = "" if view["run"]["simulated"] else start_time(Path(history_path))
         view["folder_url"] = _folder_url(Path(history_path), out) if link_logs else None
         view["campaign_url"] = "" if view["run"]["simulated"] else _campaign_url(Path(history_path), out)
-        temporary = files.temporary_path(out)
-        try:
-            temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
-            temporary.replace(out)
-        finally:
-            temporary.unlink(missing_ok=True)
+        files.write_atomically(out, render(view, rerun_command, title, started).encode(errors="replace"))
     return out
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import files
 
 FILE_NAME = "explained.json"
@@ -93,7 +92,4 @@ class Explanation(msgspec.Struct, frozen=True):
 
 def read(folder: Path) -> Explanation | None:
     """None where there is no such file, or a damaged one: a report can do without it."""
-    try:
-        return msgspec.json.decode(files.read(folder / FILE_NAME), type=Explanation)
-    except (OSError, *JSON_ERRORS):
-        return None
+    return files.read_record(folder / FILE_NAME, Explanation)

@@ -48,18 +48,18 @@ def pack(run: Path, out: Path | None = None) -> Path:
     """Pack a run's folder into `out`, or into the file `name_of` in the working directory.  Raises UsageError."""
     folder = _folder(run)
     path = out or Path(name_of(folder))
-    partial_path = files.temporary_path(path)
     try:
-        with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive, working("packing") as work:
+        with (
+            files.replacing(path) as partial_path,
+            zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive,
+            working("packing") as work,
+        ):
             names = list(_names(folder))
             work.total = sum((folder / name).stat().st_size for name in names)
             sums = [f"{_add(archive, folder, name, work)}  {name}\n" for name in names]
             archive.writestr(_info(SUMS), "".join(sums))
-        partial_path.replace(path)
     except OSError as error:
         raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or path)) from None
-    finally:
-        partial_path.unlink(missing_ok=True)
     return path
 
 

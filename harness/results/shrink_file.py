@@ -6,7 +6,6 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import plural
 from onethrone.harness.common import files
 
@@ -59,7 +58,4 @@ def save(result: ShrunkOnHosts, folder: Path) -> None:
 
 def load(folder: Path) -> ShrunkOnHosts | None:
     """The result in a search's folder; None if it is missing or unreadable."""
-    try:
-        return msgspec.json.decode(files.read(folder / FILE), type=ShrunkOnHosts)
-    except (OSError, *JSON_ERRORS):
-        return None
+    return files.read_record(folder / FILE, ShrunkOnHosts)

@@ -150,24 +150,14 @@ def _simpler_faults(search: Search) -> None:
     """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
     for id_ in _ids(search):
         for simpler in (kinds, shapes, targets, ends, triggers):
-            search.try_each(
-                [
-                    search.with_schedule(simpler_schedule, description)
-                    for simpler_schedule, description in simpler(search.best.schedule, id_)
-                ]
-            )
+            _try_steps(search, simpler(search.best.schedule, id_))
 
 
 def _plainer_params(search: Search) -> None:
     """Parameters left out, or numbers with fewer digits."""
     for id_ in _ids(search):
         for name in fault_by_id(search.best.schedule, id_).params:
-            search.try_each(
-                [
-                    search.with_schedule(simpler_schedule, description)
-                    for simpler_schedule, description in params(search.best.schedule, id_, name)
-                ]
-            )
+            _try_steps(search, params(search.best.schedule, id_, name))
 
 
 def _shorter_run(search: Search) -> None:
@@ -220,16 +210,15 @@ def _shorter_faults(search: Search) -> None:
 def _rounder(search: Search) -> None:
     """The same times with fewer digits, and never later."""
     for id_ in _ids(search):
-        search.try_each(
-            [
-                search.with_schedule(simpler_schedule, description)
-                for simpler_schedule, description in rounder(search.best.schedule, id_)
-            ]
-        )
+        _try_steps(search, rounder(search.best.schedule, id_))
 
 
-def _ids(search: Search) -> Iterator[str]:
-    return iter([fault.id for fault in search.best.faults])
+def _try_steps(search: Search, steps: Steps) -> None:
+    search.try_each([search.with_schedule(schedule, description) for schedule, description in steps])
+
+
+def _ids(search: Search) -> list[str]:
+    return [fault.id for fault in search.best.faults]
 
 
 def _lower(

@@ -56,7 +56,7 @@ class BugSearchResults(NamedTuple):
 
     @property
     def missed(self) -> list[BugSearch]:
-        return [find_all_bugs for find_all_bugs in self.searches if find_all_bugs.seed is None]
+        return [search for search in self.searches if search.seed is None]
 
     @property
     def valid(self) -> Valid:
@@ -65,7 +65,7 @@ class BugSearchResults(NamedTuple):
 
     @property
     def summary(self) -> str:
-        width = max((len(find_all_bugs.bug) for find_all_bugs in self.searches), default=0)
+        width = max((len(search.bug) for search in self.searches), default=0)
         lines = [
             f"{s.bug:{width}}  {s.promise:14}  "
             + (s.description if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
@@ -166,8 +166,7 @@ def _longest_s(budgets_s: Collection[float], jobs: int) -> float:
 def find_bug_in_worker(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> BugSearch:
     """`find_bug` in a worker process, which can use the compiled modules."""
     with _workers(1) as executor:
-        [future] = signals.completed([executor.submit(find_bug, spec, seeds, sizes)])
-        return future.result()
+        return signals.result(executor.submit(find_bug, spec, seeds, sizes))
 
 
 @contextlib.contextmanager

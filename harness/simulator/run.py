@@ -99,38 +99,11 @@ def simulate(
     value = run_value(seed, servers, bug, settings)
     schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
-    run = _Simulation(seed, value, schedule, parameters, settings, server_class)
-    run.watch = watch
-    run.branch(parameters.branches or (), fork)
-    if save_to is not None:
-        run.world.open_logs(save_to)
-    try:
-        run.execute()
-    finally:
-        run.world.close()
-    world, record = run.world, run.record
-    result = SimulatedRun(
-        seed=seed,
-        servers=servers,
-        bug=bug,
-        parameters=parameters,
-        settings=settings,
-        planned=schedule,
-        schedule=run.nemesis.recorded(),
-        verdict=judge(record.ops, save_to),
-        ops=record.ops,
-        reached=world.coverage,
-        failures=world.failures,
-        seconds=world.now / SECOND,
-        messages=world.network.messages,
-        steps=world.steps,
-    )
-    del run, world, record
+    # No name holds the simulation, so that it is garbage by the next line.
+    result = _Simulation(seed, value, schedule, parameters, settings, server_class, watch).run(fork, save_to)
     compiled.collect_young()
     if save_to is not None:
-        from onethrone.harness.simulator.save_run import (
-            save_run,  # lazily: it imports the report, which takes 0.1 s
-        )
+        from onethrone.harness.simulator.save_run import save_run  # it imports the report, which takes 0.1 s
 
         save_run(result, save_to)
     return result
@@ -217,8 +190,10 @@ class _Simulation:
         parameters: SimulationParameters,
         settings: SimulatorSettings,
         server_class: type[Server],
+        watch: Watch | None,
     ) -> None:
-        self.value = value
+        self.seed, self.value, self.schedule, self.settings, self.watch = seed, value, schedule, settings, watch
+        self.parameters = parameters
         parameters = paced(parameters, settings.tick_ms)
         ensemble = value["ensemble"]
         members = tuple(
@@ -253,7 +228,33 @@ class _Simulation:
         self.names = tuple(ensemble)
         self.waiting = True
         """Whether the run is still waiting for its first leader."""
-        self.watch: Watch | None = None
+
+    def run(self, fork: Fork | None, save_to: Path | None) -> SimulatedRun:
+        """Execute the run, and judge it.  The servers' logs go to `save_to`."""
+        world = self.world
+        self.branch(self.parameters.branches or (), fork)
+        if save_to is not None:
+            world.open_logs(save_to)
+        try:
+            self.execute()
+        finally:
+            world.close()
+        return SimulatedRun(
+            seed=self.seed,
+            servers=len(self.names),
+            bug=world.bug,
+            parameters=self.parameters,
+            settings=self.settings,
+            planned=self.schedule,
+            schedule=self.nemesis.recorded(),
+            verdict=judge(self.record.ops, save_to),
+            ops=self.record.ops,
+            reached=world.coverage,
+            failures=world.failures,
+            seconds=world.now / SECOND,
+            messages=world.network.messages,
+            steps=world.steps,
+        )
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
         """Schedule the branches. This must come first, so that each precedes all other events of its time."""
