@@ -183,7 +183,7 @@ failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md;
 search: compiled ## docs/node/search-trials.md and docs/node/bugs.md (4 hours, resumable)
 	$(BIN)/python -m tests.benchmarks.search_trials
 	$(BIN)/python -m tests.benchmarks.search_results
-	$(BIN)/python -m onethrone.harness.shrink.bug_cases > docs/node/bugs.md
+	$(BIN)/python -m tests.benchmarks.bug_cases > docs/node/bugs.md
 
 # ---- Steps of the targets above
 

@@ -117,7 +117,7 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
 
 def of(campaign: Path, counted: Sequence[CountedJob]) -> OutcomeSum:
     """The sum of the outcomes of these jobs, which are all that the campaign's journal has counted."""
-    aggregate = _load(campaign)
+    aggregate = files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
     for at, job, counts in counted[aggregate.counted :]:
         aggregate.counted += 1
         _add(aggregate, campaign, job, counts, at)
@@ -207,10 +207,6 @@ def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcom
         plain = next((row for row in aggregate.rows if row.word == "valid" and not row.job.repeats), aggregate.rows[0])
         aggregate.rows.remove(plain)
         aggregate.rows_left_out += 1
-
-
-def _load(campaign: Path) -> OutcomeSum:
-    return files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
 
 
 def _save(aggregate: OutcomeSum, campaign: Path) -> None:

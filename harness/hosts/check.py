@@ -1,8 +1,7 @@
 """What each host can and cannot do, before a run finds out.
 
 A host is *usable* when a run can use it at all: SSH, root, Python.  What it lacks beyond that rules out
-some kinds of fault, which are refused at plan time with the reason that was found here
-(`Schedule.refusals(capabilities(reports))`).
+some kinds of fault, which are refused at plan time with the reason that was found here (`Schedule.refusals`).
 Everything is tested on the host, by the injector's own `nemesis.injector.capabilities`, whose source is sent there.
 """
 
@@ -10,7 +9,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -113,11 +112,6 @@ def check_host(
         except UsageError as error:
             report.findings.append(Finding("unusable", error.problem, error.texts["remedy"]))
     return report
-
-
-def capabilities(reports: Sequence[HostReport]) -> Mapping[str, Mapping[str, str]]:
-    """By host and capability: "" if the host has it, otherwise the reason.  `Schedule.refusals` takes this."""
-    return {report.host: report.capabilities for report in reports}
 
 
 def _inspect(remote: Remote, report: HostReport, directory: str) -> None:

@@ -15,7 +15,6 @@ import logging
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from types import TracebackType
 from typing import Any
 
 from onethrone.harness import describe_unexpected
@@ -79,9 +78,7 @@ class Injectors(Mapping[str, Injector]):
             raise
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.shutdown()
 
     def start(self, deadline_s: float = 60.0) -> None:

@@ -124,23 +124,25 @@ class SystemUnderTest(NamedTuple):
 
 def system_under_test(folder: Path) -> SystemUnderTest | None:
     """What the history in a run's folder says was tested; None without a history that says."""
-    try:
-        first = next(iter(read(folder)), None)
-    except HistoryError:
-        return None
-    if first is None or first.f != "run" or not isinstance(first.value, dict) or not first.value.get("system"):
-        return None
-    return SystemUnderTest(str(first.value["system"]), str(first.value.get("bug") or ""))
+    fields = fields_of(folder)
+    return SystemUnderTest(str(fields["system"]), str(fields.get("bug") or "")) if fields.get("system") else None
 
 
 def run_of(path: Path) -> RunOp | None:
     """The first op's value in a history or a run's folder; None if it cannot be read."""
     try:
-        first = next(iter(read(path)), None)
-        fields = first.value if first is not None and isinstance(first.value, dict) else {}
-        return msgspec.convert({name: value for name, value in fields.items() if value is not None}, RunOp)
-    except (HistoryError, msgspec.ValidationError):
+        return msgspec.convert({name: value for name, value in fields_of(path).items() if value is not None}, RunOp)
+    except msgspec.ValidationError:
         return None
+
+
+def fields_of(path: Path) -> dict[str, Any]:
+    """Like `run_of`, with the fields unchecked; empty if there are none."""
+    try:
+        first = next(iter(read(path)), None)
+    except HistoryError:
+        return {}
+    return first.value if first is not None and first.f == "run" and isinstance(first.value, dict) else {}
 
 
 def refuse_imported(folder: Path) -> None:
@@ -159,11 +161,7 @@ def refuse_imported(folder: Path) -> None:
 
 def custom_promises(path: Path) -> dict[str, str]:
     """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
-    try:
-        first = next(iter(read(path)), None)
-    except HistoryError:
-        return {}
-    promises = first.value.get("promises") if first is not None and isinstance(first.value, dict) else None
+    promises = fields_of(path).get("promises")
     return {name: str(reference) for name, reference in promises.items()} if isinstance(promises, dict) else {}
 
 

@@ -11,7 +11,6 @@ The modules:
     predicate      whether a case still fails
     case_file      a failing case as a JSON file
     test_template  a failing case as a pytest file
-    bug_cases      the smallest known case of each planted bug, and docs/node/bugs.md
 """
 
 from onethrone.harness.shrink.run import NotReproduced, ShrinkResult, shrink

@@ -375,7 +375,7 @@ class Sweep:
         """Count a batch's results. Return True if its worker died instead."""
         try:
             done = future.result()
-        except (BrokenProcessPool, CancelledError) as _:
+        except (BrokenProcessPool, CancelledError):
             self._retry(batch)
             return True
         except Exception as error:

@@ -174,16 +174,9 @@ def _folder(name: str) -> Path:
     return _root() / name
 
 
-def _read(request: Path) -> Tree | None:
-    try:
-        return msgspec.json.decode(files.read(request), type=Tree)
-    except (OSError, msgspec.DecodeError):
-        return None
-
-
 def _use(key: str, stack: contextlib.ExitStack) -> Tree | None:
     request = _folder("requests") / key
-    tree = _read(request)
+    tree = files.read_record(request, Tree)
     if tree is None or not _lock(tree.path, fcntl.LOCK_SH, stack):
         return None
     request.touch()
@@ -223,7 +216,7 @@ def _prune() -> None:
     sizes: dict[str, int] = {}
     with contextlib.suppress(FileNotFoundError):  # another process is pruning, too
         for request in sorted(_folder("requests").glob("[!.]*"), key=os.path.getmtime, reverse=True):
-            if (tree := _read(request)) is not None and tree.name not in sizes:
+            if (tree := files.read_record(request, Tree)) is not None and tree.name not in sizes:
                 sizes[tree.name] = tree.size
                 if sum(sizes.values()) > CACHE_BYTES_MAX:
                     _remove(tree)

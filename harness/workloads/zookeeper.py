@@ -30,7 +30,6 @@ import contextlib
 import struct
 import time
 from dataclasses import dataclass
-from types import TracebackType
 
 from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
@@ -166,9 +165,7 @@ class ZooKeeperClient(ClientSession):
     def __enter__(self) -> ZooKeeperClient:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     # ---- one call ------------------------------------------------------------------------------------------------

@@ -373,7 +373,7 @@ class Daemon:
     def _shutdown(self, request: dict[str, Any]) -> Operation:
         """Undo everything, stop the servers (each has `stop_s` to exit by itself), and exit."""
         undone = yield from self.operations.undo_all()
-        servers = yield from self.operations.end_servers(bool(request.get("gracefully", True)))
+        servers = yield from self.operations.end_servers()
         self.later(0, self._stop)
         return {**undone, "servers": servers}
 

@@ -107,12 +107,12 @@ class Operations:
                 server.plan_restart()
             raise
 
-    def end_servers(self, gracefully: bool) -> Operation:
+    def end_servers(self) -> Operation:
         """Stop every server permanently."""
         results: dict[str, Any] = {}
         try:
             for server in self.host.servers.values():
-                results[server.name] = yield from server.end("stop" if gracefully else "kill")
+                results[server.name] = yield from server.end("stop")
         finally:
             self.host.update_watchdog()
         return results

@@ -13,10 +13,10 @@ from pathlib import Path
 from statistics import NormalDist, geometric_mean, median
 from typing import NamedTuple
 
-from onethrone.harness.simulator import search_trials
-from onethrone.harness.simulator.search_trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, format_median, times_s
 from onethrone.node import bugs
+from tests.benchmarks import trial_file
 from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, EASY_TRIALS, HARD_TRIALS
+from tests.benchmarks.trial_file import CENSORED_S, GUIDED, RANDOM, SearchTrial, format_median, times_s
 
 ROOT = Path(__file__).parents[2]
 PAGE, PICTURE = ROOT / "docs" / "node" / "search-trials.md", ROOT / "docs" / "node" / "search-trials.svg"
@@ -106,9 +106,9 @@ def page(tried: Tried) -> str:
     return f"""\
 # Guided search against random seeds
 
-Made from `{search_trials.FILE}` by `python -m tests.benchmarks.search_results`; do not edit.
+Made from `{trial_file.FILE}` by `python -m tests.benchmarks.search_results`; do not edit.
 [Search](search.md#what-it-is-worth) says what the figures mean. `make search` runs the trials that are missing.
-{search_trials.PROVENANCE}
+{trial_file.PROVENANCE}
 
 A trial searches for one bug until it finds it, or for {CENSORED_S:.0f} s of one core.
 Medians are in seconds. *A12* is the probability that a guided trial ends sooner than one of the other arm. *p* is from
@@ -173,6 +173,6 @@ def _x(seconds: float) -> float:
 
 
 if __name__ == "__main__":
-    everything = search_trials.read(ROOT / search_trials.FILE)
+    everything = trial_file.read(ROOT / trial_file.FILE)
     PAGE.write_text(page(everything), encoding="utf-8")
     PICTURE.write_text(picture(everything), encoding="utf-8")

@@ -17,9 +17,10 @@ from functools import partial
 import msgspec
 
 from onethrone.harness.common import signals
-from onethrone.harness.simulator import compiled, search_trials
-from onethrone.harness.simulator.search_trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
+from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.worker import make_processes
+from tests.benchmarks import trial_file
+from tests.benchmarks.trial_file import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
 
 ABLATIONS = {"never going back": {"returns": 0.0}, "no new seeds": {"reseeds": 0.0}, "no rarity": {"rarity": 0.0}}
 ABLATED = ("current-epoch-before-history", "lower-epoch-accepted", "newleader-acked-before-logging")
@@ -66,7 +67,7 @@ def run_trial(bug: str, arm: str, number: int) -> SearchTrial:
 
 def main(processes: int) -> None:
     FILE.touch()
-    done = {(one.bug, one.arm, one.number) for arm in search_trials.read(FILE).values() for one in arm}
+    done = {(one.bug, one.arm, one.number) for arm in trial_file.read(FILE).values() for one in arm}
     pool = make_processes(processes)
     try:
         futures = [pool.submit(run_trial, *trial) for trial in planned() if trial not in done]

@@ -7,12 +7,12 @@ from statistics import median
 
 import pytest
 
-from onethrone.harness.simulator import search_trials
-from onethrone.harness.simulator.search_trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, times_s
 from tests.benchmarks import search_results as results
+from tests.benchmarks import trial_file
 from tests.benchmarks.search_trials import planned
+from tests.benchmarks.trial_file import CENSORED_S, GUIDED, RANDOM, SearchTrial, times_s
 
-TRIED = search_trials.read(results.ROOT / search_trials.FILE)
+TRIED = trial_file.read(results.ROOT / trial_file.FILE)
 NEVER = math.inf
 
 
@@ -61,10 +61,10 @@ def trial(core_s: float, runs: int = 100) -> SearchTrial:
 
 
 def test_a_median_that_rests_on_a_trial_that_was_given_up_is_only_a_bound() -> None:
-    assert search_trials.format_median([trial(2), trial(4), trial(61)]) == "4.0"
-    assert search_trials.format_median([trial(10), trial(61)]) == "over 35"
+    assert trial_file.format_median([trial(2), trial(4), trial(61)]) == "4.0"
+    assert trial_file.format_median([trial(10), trial(61)]) == "over 35"
 
 
 def test_density_counts_the_seeds_of_trials_that_found_nothing() -> None:
-    assert search_trials.format_density([trial(1, 100), trial(61, 1900)]) == "0.5"
-    assert search_trials.format_density([trial(61, 1900)]) == "0 of 1,900"
+    assert trial_file.format_density([trial(1, 100), trial(61, 1900)]) == "0.5"
+    assert trial_file.format_density([trial(61, 1900)]) == "0 of 1,900"

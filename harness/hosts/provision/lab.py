@@ -24,7 +24,6 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import TracebackType
 from typing import IO, Any
 
 import onethrone
@@ -78,10 +77,6 @@ class Lab:
     scheme: str = "lab"
     """Of which kind its hosts are: a key of `supervisor.FACTORIES`."""
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
-
-    @property
-    def ephemeral(self) -> bool:
-        return self.creator != 0
 
     @property
     def ssh_config(self) -> Path:
@@ -181,9 +176,7 @@ class Lab:
     def __enter__(self) -> Lab:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.down()
 
 
@@ -208,9 +201,8 @@ def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
     path = processes[pid]
     if processes.get(_parent(Path(f"/proc/{pid}"))) == path:
         return []
-    with contextlib.suppress(
-        FileNotFoundError, KeyError
-    ):  # as the supervisor sees it: it may have a file system of its own
+    # As the supervisor sees it: it may have a file system of its own.
+    with contextlib.suppress(FileNotFoundError, KeyError):
         if _supervisor_pid(json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text())) == pid:
             return []
     if not any(_parent(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):

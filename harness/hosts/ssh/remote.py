@@ -49,6 +49,7 @@ from pathlib import Path
 from paramiko import Channel, ChannelException, SSHException
 
 from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
+from onethrone.harness.common import files
 from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
 from onethrone.harness.hosts.ssh.connection import Deadline, SilentAfterClose, SshConnection
 from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, enforce_deadline, send_some
@@ -350,19 +351,13 @@ class Remote:
     def get(self, path: str, local: Path | str, *, deadline_s: float = 60.0) -> None:
         """Fetch the file at `path`.  `local` appears when it is whole."""
         deadline = Deadline(deadline_s * self.slowness)
-        temporary = Path(f"{local}.{secrets.token_hex(4)}.tmp")
-        try:
-            with temporary.open("wb") as sink:
-                while True:
-                    blocks = f"bs={BLOCK_BYTES} skip={sink.tell() // BLOCK_BYTES} count={PART_BYTES // BLOCK_BYTES}"
-                    command = f"dd if={shlex.quote(path)} {blocks} status=none"
-                    data = self._transfer(command, deadline).stdout
-                    sink.write(data)
-                    if len(data) < PART_BYTES:
-                        break
-            temporary.replace(local)
-        finally:
-            temporary.unlink(missing_ok=True)
+        with files.replacing(Path(local)) as partial_path, partial_path.open("wb") as sink:
+            while True:
+                blocks = f"bs={BLOCK_BYTES} skip={sink.tell() // BLOCK_BYTES} count={PART_BYTES // BLOCK_BYTES}"
+                data = self._transfer(f"dd if={shlex.quote(path)} {blocks} status=none", deadline).stdout
+                sink.write(data)
+                if len(data) < PART_BYTES:
+                    break
 
     def _transfer(self, command: str, deadline: Deadline, content: bytes | None = None) -> Completed:
         """One step of a transfer, whose deadline is stretched already."""

@@ -53,7 +53,7 @@ def labs_of(pids: list[int]) -> list[Path]:
     result = []
     for one in lab.running():  # every lab of this machine: another's may end meanwhile
         with contextlib.suppress(OSError):
-            if one.ephemeral and parent_of(one.supervisor_pid) in pids:
+            if one.creator and parent_of(one.supervisor_pid) in pids:
                 result.append(one.directory)
     return result
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.pyz import build, sha256
+from onethrone.harness.common.pyz import build
 from onethrone.node.agent.agent import code_version
 from tests.support.paths import ROOT
 from tests.support.pythons import PYTHONS
@@ -30,12 +30,12 @@ def test_two_builds_are_identical_whatever_the_files_dates_and_order(tmp_path: P
     for path in copy.rglob("*"):
         os.utime(path, (1, 1))
         path.chmod(0o700)
-    code = "import sys; from onethrone.harness.common.pyz import *; sys.stdout.write(sha256(build('onethrone.node')))"
+    code = "import sys; from onethrone.harness.common.pyz import *; sys.stdout.buffer.write(build('onethrone.node'))"
     environment = {**os.environ, "PYTHONPATH": str(tmp_path), "PYTHONHASHSEED": "7", "TZ": "Asia/Tokyo"}
     result = subprocess.run(
         [sys.executable, "-c", code], cwd="/", env=environment, capture_output=True, check=True, timeout=60
     )
-    assert result.stdout.decode() == sha256(first) == sha256(build("onethrone.node"))
+    assert result.stdout == first == build("onethrone.node")
 
 
 def test_an_archive_holds_sources_only() -> None:

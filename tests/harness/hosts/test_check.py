@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.hosts.check import HostReport, capabilities, check_hosts, render
+from onethrone.harness.hosts.check import HostReport, check_hosts, render
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.faults import KINDS
@@ -93,7 +93,6 @@ def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: 
     assert "partition" in lacking
     assert "clock" in lacking
     assert all(finding.remedy for finding in report.findings if finding.level != "fine")
-    assert capabilities([report])[NO_TOOLS]["nft"] == report.capabilities["nft"]
 
 
 def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_remedy_names_it() -> None:

@@ -1,6 +1,6 @@
 """The bug history: every planted bug breaks its promise on its smallest known case, and the correct server none.
 
-The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.bug_cases --save NAME` finds one again.
+The cases are `tests/bugs/*.json`; `python -m tests.benchmarks.bug_cases --save NAME` finds one again.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.shrink import case_file
-from onethrone.harness.shrink.bug_cases import page
-from onethrone.harness.simulator import search_trials
 from onethrone.harness.simulator.bug_search import BugSearchResults, find_bug
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
+from tests.benchmarks import trial_file
+from tests.benchmarks.bug_cases import page
 from tests.support.paths import ROOT, TESTS
 
 HERE = TESTS / "bugs"
@@ -64,7 +64,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, ROOT / search_trials.FILE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, ROOT / trial_file.FILE)
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:

@@ -408,7 +408,7 @@ def test_hosts_that_are_kept_stay_up_after_their_block_and_it_says_how_to_end_th
         pass
     assert made.directory is not None
     try:
-        assert not Lab.open(made.directory).ephemeral
+        assert not Lab.open(made.directory).creator
         assert f"onethrone hosts down --dir {made.directory}" in said[-1]
     finally:
         assert registry.provisioner("lab").down(made.directory)
