@@ -24,13 +24,13 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker import history
 from onethrone.harness import UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.results import run_op
 from onethrone.harness.systems import program_cache
 from onethrone.harness.systems.interface import Program, System
 from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
@@ -258,8 +258,8 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
 def recorded(run: Path) -> list[ProgramRecord]:
     """The programs in a run's history; none if the folder has no readable history."""
     try:
-        return msgspec.convert(next(iter(history.read(run))).value["programs"], list[ProgramRecord])
-    except (history.HistoryError, StopIteration, LookupError, TypeError, msgspec.ValidationError):
+        return msgspec.convert(run_op.fields_of(run).get("programs"), list[ProgramRecord])
+    except msgspec.ValidationError:
         return []
 
 
