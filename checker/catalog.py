@@ -78,7 +78,7 @@ def _declared_in(module: ModuleType) -> Promise:
 @cache
 def promises_of(election: ElectionKind) -> Mapping[str, Promise]:
     """Returns the promises of a kind of election by name, in the order of the results: safety first."""
-    names = sorted((name for name, promise in promises().items() if election in promise.elections), key=rank)
+    names = sorted((name for name, promise in promises().items() if promise.election == election), key=rank)
     return {name: promises()[name] for name in names}
 
 
@@ -89,8 +89,7 @@ def judged_in(election: ElectionKind) -> dict[str, Promise]:
 
 def election_of(names: Iterable[str]) -> ElectionKind:
     """Returns the kind of election of a run that has results for these promises."""
-    of_leases = promises_of(THROUGH_LEASE).keys() - promises_of(AMONG_SERVERS).keys()
-    return AMONG_SERVERS if of_leases.isdisjoint(names) else THROUGH_LEASE
+    return AMONG_SERVERS if promises_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
 
 
 def is_liveness(name: str) -> bool:

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from onethrone.checker import catalog
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import Op, Process, ReorderBuffer
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.intervals import FOREVER
@@ -68,11 +69,6 @@ CACHE_OPS = 250
 """Number of ops that are dispatched and freed at once, so that they stay in the processor's cache."""
 
 AFTER_END = 'an op after "end", which is the last op of a run; remove it, or put "end" last'
-
-
-def is_of_lease_record(promise: Promise) -> bool:
-    """Whether a promise is judged from the `LeaseRecord`."""
-    return isinstance(promise.check, FromRecord) and promise.check.record is LeaseRecord
 
 
 class Dispatcher:
@@ -229,7 +225,7 @@ class Dispatcher:
             self.promises = [promise for promise in promises if run.faults_known or not promise.needs_faults]
         self.clients = ClientRecord(cluster)
         self._read_log = self.clients.read_log
-        if any(is_of_lease_record(promise) for promise in self.promises):
+        if any(promise.election == THROUGH_LEASE for promise in self.promises):
             self.lease_record = LeaseRecord(cluster)
         checkers = self._checkers(cluster) if run.groups is None else {}
         self.by_group[None] = GroupDispatcher(cluster, checkers, self.lease_record)

@@ -16,8 +16,8 @@ import msgspec
 from onethrone.checker import catalog, custom, group_results, inconclusive, summary
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
-from onethrone.checker.dispatch import Dispatcher, is_of_lease_record
-from onethrone.checker.election_kinds import ElectionKind
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.election_kinds import THROUGH_LEASE, ElectionKind
 from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
@@ -233,7 +233,7 @@ def _finish_group(
             continue
         results[name] = result = finished[name]
         result.judged = result.judged and name not in run.unjudged and promise.category != "measured"
-        if is_of_lease_record(promise):  # `leases.findings` has withdrawn them, by the rules for leases
+        if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases
             continue
         inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
         inconclusive.withdraw_after_lost_sync(result, dispatcher.facts)

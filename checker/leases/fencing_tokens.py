@@ -17,7 +17,6 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.leases.findings import Findings
 from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import LeaseRecord
@@ -153,7 +152,6 @@ PROMISE = Promise(
     category="safety",
     check=FromRecord(LeaseRecord, judge),
     violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
-    elections=(THROUGH_LEASE,),
     stat_labels={"fenced_acts": "late acts that a fence would refuse"},
     held=lambda summary: f"each of {plural(summary.result.stats['tokens'], 'fencing token')} had one holder",
     unharmed=_unharmed,

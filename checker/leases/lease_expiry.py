@@ -16,7 +16,6 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.excuses import Excuses, assumed_lease
@@ -118,7 +117,6 @@ PROMISE = Promise(
     category="safety",
     check=FromRecord(LeaseRecord, judge),
     violation_types=(ACTED_AFTER_EXPIRY,),
-    elections=(THROUGH_LEASE,),
     opt_in=True,
     is_broken_unclaimed=lambda _: False,  # many leaders are meant to go on without their store
     stat_labels={

@@ -16,7 +16,6 @@ import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
 from onethrone.checker.leases.leaderships import Leadership
@@ -235,7 +234,6 @@ PROMISE = Promise(
     category="safety",
     check=FromRecord(LeaseRecord, judge),
     violation_types=(OVERLAP,),
-    elections=(THROUGH_LEASE,),
     stat_labels={
         "longest_overlap_s": "longest overlap",
         "slow_pace_s": "usual time between two acts",

@@ -60,7 +60,7 @@ class Period:
 class LeaseRecord:
     """Collects a run with a lease.  The dispatcher feeds it as it feeds a `Checker`, after `cluster`."""
 
-    elections: ClassVar[tuple[ElectionKind, ...]] = (THROUGH_LEASE,)
+    election: ClassVar[ElectionKind] = THROUGH_LEASE
     op_types: tuple[type, ...] = SORTED_TYPES + CANDIDATE_TYPES
     state_filter: str = ALL_STATES
 

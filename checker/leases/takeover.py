@@ -22,7 +22,6 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.excuses import Wait, waits
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
@@ -239,7 +238,6 @@ PROMISE = Promise(
     category="liveness",
     check=FromRecord(LeaseRecord, judge),
     violation_types=(NO_TAKEOVER,),
-    elections=(THROUGH_LEASE,),
     rests_on="absence",
     stat_labels={
         "bound_s": "time bound",

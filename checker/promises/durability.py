@@ -43,7 +43,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.intervals import FOREVER
@@ -196,7 +196,7 @@ class ClientRecord:
     `cluster` supplies the ensemble and the faults.
     """
 
-    elections: ClassVar[tuple[ElectionKind, ...]] = (AMONG_SERVERS, THROUGH_LEASE)
+    election: ClassVar[ElectionKind] = AMONG_SERVERS
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
@@ -249,7 +249,7 @@ class ClientRecord:
         Raises:
             InvalidValue: A client's op is malformed.  The error has its `index`.
         """
-        # A phase may stop the clock of the time without a write, and only `_feed_client` starts it again.
+        # The first create after a phase goes to `_feed_client`, which alone notes the time of every attempt.
         self._page_start, self._page = 0, bytearray()
         while (op := self._feed_ordinary(ops, others)) is not None:
             if op.process == "controller":

@@ -82,15 +82,8 @@ class Epochs:
                 last.accepted, last.accepted_op = current, index  # it is at least that, though it was not reported
             if accepted is not None and current > accepted:
                 message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
-                self.violations.add(
-                    EPOCH_NOT_ACCEPTED,
-                    message,
-                    [op.index],
-                    [str(host)],
-                    self.cluster.active_faults(),
-                    op.time,
-                    current_epoch=current,
-                    accepted_epoch=accepted,
+                self.violations.add_report(
+                    EPOCH_NOT_ACCEPTED, message, op, [], self.cluster, current_epoch=current, accepted_epoch=accepted
                 )
 
     def _load_from_disk(self, stored: Op) -> None:
@@ -104,15 +97,8 @@ class Epochs:
     def _add_decrease(self, op: Op, host: Process, kind: str, highest: int, at: int, epoch: int) -> None:
         noun = self.cluster.run.words.durable_epoch(kind)
         message = f"{host}'s {noun} fell from {highest} (op {at}) to {epoch} (op {op.index})"
-        self.violations.add(
-            EPOCH_DECREASED,
-            message,
-            [at, op.index],
-            [str(host)],
-            self.cluster.active_faults(),
-            op.time,
-            previous_epoch=highest,
-            epoch=epoch,
+        self.violations.add_report(
+            EPOCH_DECREASED, message, op, [at], self.cluster, previous_epoch=highest, epoch=epoch
         )
 
     def finish(self) -> Result:

@@ -151,15 +151,7 @@ class Evidence:
             op = required_since[missing[0]]
             label = " and ".join(KIND_LABELS[kind] for kind in missing)
             message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {label}"
-            self.violations.add(
-                NO_EVIDENCE,
-                message,
-                [op.index],
-                [str(host)],
-                self.cluster.active_faults(),
-                op.time,
-                epoch=op.value.epoch,
-            )
+            self.violations.add_report(NO_EVIDENCE, message, op, [], self.cluster, epoch=op.value.epoch)
 
     def _too_few(self, host: Process, epoch_number: int | None, label: str, partial: PartialEvidence) -> None:
         quorums = self.cluster.quorums

@@ -81,8 +81,8 @@ class Checker(OpsReader, Protocol):
 class SharedRecord(Protocol):
     """What several promises are judged from: `promises.durability.ClientRecord` or `leases.record.LeaseRecord`."""
 
-    elections: ClassVar[tuple[ElectionKind, ...]]
-    """The kinds of election whose runs have this record."""
+    election: ClassVar[ElectionKind]
+    """The kind of election that its promises apply to."""
 
 
 R = TypeVar("R", bound=SharedRecord)
@@ -169,7 +169,6 @@ class Promise:
         category: Results and summaries list safety first, then liveness.
         check: The class of its `Checker`, or a `FromRecord`.
         violation_types: The ways in which it can break.  Only a measured promise has none.
-        elections: The kinds of election that it applies to.
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
@@ -188,7 +187,6 @@ class Promise:
     category: Category
     check: Callable[[ClusterState], Checker] | FromRecord[Any]
     violation_types: tuple[ViolationType, ...]
-    elections: tuple[ElectionKind, ...] = (AMONG_SERVERS,)
     needs: tuple[Need, ...] = ()
     opt_in: bool = False
     needs_faults: bool = True
@@ -213,11 +211,15 @@ class Promise:
             ZAB.fill(self.statement + self.condition)
         except LookupError:
             raise ValueError(f"{self.name}: its texts may only contain {{leader}} and {{epoch}}") from None
-        if isinstance(self.check, FromRecord) and not {*self.elections} <= {*self.check.record.elections}:
-            raise ValueError(f"{self.name}: not all of its `elections` have a {self.check.record.__name__}")
         members = () if isinstance(self.check, FromRecord) else ("op_types", "state_filter", "feed", "finish")
         if lacking := [member for member in members if not hasattr(self.check, member)]:
             raise ValueError(f"{self.name}: the class that checks it lacks {', '.join(lacking)}")
+
+    @property
+    def election(self) -> ElectionKind:
+        """The kind of election that it applies to.  A `Checker` judges servers."""
+        record: type[SharedRecord] | None = self.check.record if isinstance(self.check, FromRecord) else None
+        return AMONG_SERVERS if record is None else record.election
 
 
 def _check_name(what: str, name: str) -> None:
@@ -276,6 +278,12 @@ class Violations:
             violation.code, violation.severity, violation.leader = kind.code, kind.severity, leader
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}
             self.listed.append(violation)
+
+    def add_report(
+        self, kind: ViolationType, message: str, op: Op, earlier: list[int], cluster: ClusterState, **numbers: Any
+    ) -> None:
+        """Records a violation by the server that reported `op`.  The ops with the `earlier` indexes help prove it."""
+        self.add(kind, message, [*earlier, op.index], [str(op.process)], cluster.active_faults(), op.time, **numbers)
 
     def append(self, violation: Violation) -> None:
         """Records a violation that the caller has built."""

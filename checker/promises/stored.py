@@ -70,48 +70,26 @@ class StoredState:
             last.granted = op
 
     def _compare(self, op: Op, disk: Stored, last: _LastReports) -> None:
-        comparable, words = False, self.cluster.run.words
-        if last.accepted is not None and disk.accepted_epoch is not None:
-            comparable = True
-            if disk.accepted_epoch < (epoch := last.accepted.value.accepted_epoch):
-                self._add_violation(
-                    EPOCH_NOT_STORED,
-                    epoch,
-                    op,
-                    f"{words.durable_epoch('accepted')} {epoch}",
-                    last.accepted.index,
-                    str(disk.accepted_epoch),
-                )
-        if last.current is not None and disk.current_epoch is not None:
-            comparable = True
-            if disk.current_epoch < (epoch := last.current.value.current_epoch):
-                self._add_violation(
-                    EPOCH_NOT_STORED,
-                    epoch,
-                    op,
-                    f"{words.durable_epoch('current')} {epoch}",
-                    last.current.index,
-                    str(disk.current_epoch),
-                )
+        comparable, run = False, self.cluster.run
+        epochs = (("accepted", last.accepted, disk.accepted_epoch), ("current", last.current, disk.current_epoch))
+        for kind, report, on_disk in epochs:
+            if report is not None and on_disk is not None:
+                comparable = True
+                epoch = report.value.accepted_epoch if kind == "accepted" else report.value.current_epoch
+                if on_disk < epoch:
+                    reported = f"{run.words.durable_epoch(kind)} {epoch}"
+                    self._add_violation(EPOCH_NOT_STORED, epoch, op, reported, report.index, str(on_disk))
         if last.granted is not None and disk.granted is not None:
             comparable = True
             vote, at = last.granted.value.granted, last.granted.index
             if not may_succeed(vote, disk.granted):
-                run = self.cluster.run
-                self._add_violation(
-                    VOTE_NOT_STORED,
-                    vote.epoch,
-                    op,
-                    describe_vote(vote, run),
-                    at,
-                    describe_vote(disk.granted, run),
-                )
+                reported = describe_vote(vote, run)
+                self._add_violation(VOTE_NOT_STORED, vote.epoch, op, reported, at, describe_vote(disk.granted, run))
         self.compared += comparable
 
     def _add_violation(self, kind: ViolationType, epoch: int, op: Op, reported: str, at: int, on_disk: str) -> None:
-        host = str(op.process)
-        message = f"{host} reported {reported} (op {at}), and died with {on_disk} on its disk (op {op.index})"
-        self.violations.add(kind, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=epoch)
+        message = f"{op.process} reported {reported} (op {at}), and died with {on_disk} on its disk (op {op.index})"
+        self.violations.add_report(kind, message, op, [at], self.cluster, epoch=epoch)
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""

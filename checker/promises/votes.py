@@ -100,9 +100,7 @@ class Votes:
             f"and then {describe_vote(vote, run)} ({where[1]}op {op.index})"
         )
         kind = DOUBLE_VOTE if granted_twice(before, vote) else VOTE_FORGOTTEN
-        self.violations.add(
-            kind, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=before.epoch
-        )
+        self.violations.add_report(kind, message, op, [at], self.cluster, epoch=before.epoch)
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""

@@ -19,8 +19,6 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.damage import damage_of
-from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.leases import takeover
 from onethrone.checker.promises import epochs
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.vocabulary import ZAB
@@ -98,7 +96,6 @@ def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last()
         ({"needs": ("luck",)}, "needs has to be one of"),
         ({"statement": "No {server} fails."}, "may only contain {leader} and {epoch}"),
         ({"check": object}, "lacks op_types, state_filter, feed, finish"),
-        ({"check": takeover.PROMISE.check, "elections": (AMONG_SERVERS,)}, "have a LeaseRecord"),
     ],
 )
 def test_a_mistake_in_a_declaration_is_named_at_once(mistake: dict[str, Any], message: str) -> None:
