@@ -51,41 +51,8 @@ from onethrone.nemesis.kinds.backends import Backend
 from onethrone.nemesis.kinds.interface import CONVERGED, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.targets import ClusterView
 
-__all__ = [
-    "BACKENDS",
-    "CONVERGED",
-    "KINDS",
-    "DeclarationError",
-    "Draw",
-    "Fault",
-    "FaultError",
-    "Kind",
-    "Param",
-    "Request",
-    "ResolvedFault",
-    "When",
-    "check",
-    "check_actions",
-    "conflicts",
-    "default_kinds",
-    "describe_changes",
-    "is_refusal",
-    "kind_noun",
-    "kinds_in",
-    "mistakes",
-    "register",
-    "resolve",
-]
-
 _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
 
-WHEN_FIELDS = {
-    "event": "the event, one that the system under test has",
-    "server": "whose event: a target, as it is at `at_s`; without it, any server",
-    "nth": "how many times that server has to report it",
-    "after_ms": "milliseconds from the event to the start of the fault",
-    "within_s": "seconds from `at_s` in which the event has to come",
-}
 WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
 """The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
 
@@ -378,7 +345,7 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     links = grudges.links(
         fault.shape, hosts if names_both_ends else _within_shape(fault.shape, view, hosts), hosts, rng
     )
-    return ResolvedFault(fault, _acting(links, view.servers), hosts, reason, links)
+    return ResolvedFault(fault, tuple(server for server in view.servers if server in links), hosts, reason, links)
 
 
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
@@ -389,10 +356,6 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     with_stores = tuple(server for server in view.servers if server in chosen or server in stores)
     single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1
     return with_stores if single_link or shape == grudges.FROM_STORE else view.servers
-
-
-def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
-    return tuple(server for server in servers if server in links)
 
 
 _register_all()

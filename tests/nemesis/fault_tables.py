@@ -9,11 +9,18 @@ from collections.abc import Mapping
 import msgspec
 
 from onethrone.nemesis import grudges, targets
-from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS, WHEN_FIELDS
+from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
 from onethrone.nemesis.kinds.interface import PORT, Param, When
 from tests.support.paths import ROOT
 
 PAGES = (ROOT / "docs/faults.md", ROOT / "docs/schedules.md")
+WHEN_FIELDS = {
+    "event": "the event, one that the system under test has",
+    "server": "whose event: a target, as it is at `at_s`; without it, any server",
+    "nth": "how many times that server has to report it",
+    "after_ms": "milliseconds from the event to the start of the fault",
+    "within_s": "seconds from `at_s` in which the event has to come",
+}
 
 
 def tables() -> dict[str, list[str]]:
