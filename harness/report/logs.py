@@ -30,7 +30,8 @@ from onethrone.harness.report.log_times import Evidence, LogClock, Span, Window,
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import log_layout
-from onethrone.harness.systems.log_layout import LEVELS, Level
+from onethrone.harness.systems.log_formats import Level
+from onethrone.harness.systems.log_layout import LEVELS
 
 TEXT_LENGTH_MAX = 1_000
 """Maximum number of characters of a line that are shown."""

@@ -28,8 +28,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.log_formats import Level as Level  # noqa: PLC0414
-from onethrone.harness.systems.log_formats import Record, Timestamp
+from onethrone.harness.systems.log_formats import Level, Record, Timestamp
 from onethrone.harness.systems.log_timestamps import DAY_NS, SECOND_NS, read_time, time_of_value
 
 LEVELS: tuple[Level, ...] = ("error", "warn", "info", "debug")

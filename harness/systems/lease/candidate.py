@@ -46,7 +46,7 @@ class CandidateSpec:
     start: str
     user: str = "nobody"
     env: Mapping[str, str] = field(default_factory=dict)
-    files: Mapping[str, str | bytes] = field(default_factory=dict)
+    files: Mapping[str, str] = field(default_factory=dict)
     patterns: Mapping[str, Sequence[str]] = field(default_factory=dict)
     probe: str = ""
     probe_every_s: float = 0.2
@@ -91,7 +91,7 @@ def _configuration(spec: CandidateSpec) -> bytes:
         **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
         **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
         "env": dict(spec.env),
-        "files": {name: _text(content) for name, content in spec.files.items()},
+        "files": dict(spec.files),
         "log_files": list(spec.log_files),
         "patterns": _host_patterns(spec),
         "stop_s": DEFAULT_STOP_S,
@@ -105,8 +105,3 @@ def _host_patterns(spec: CandidateSpec) -> dict[str, list[str]]:
         if spec.patterns.get(kind):
             patterns[kind] = [acts.for_host(pattern.strip("\n")) for pattern in spec.patterns[kind]]
     return patterns
-
-
-def _text(content: str | bytes) -> str:
-    """Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
-    return content if isinstance(content, str) else content.decode(errors="surrogateescape")

@@ -27,13 +27,13 @@ from msgspec import Meta
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.harness.common import durations, toml
+from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.lease import acts, stores
 from onethrone.harness.systems.toml_system import commands_on_host, placeholders, programs, schema, sources
-from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts
+from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
 
 NO_STORE = stores.NONE
 CANDIDATES = 3
@@ -123,17 +123,13 @@ class LeaseFile(msgspec.Struct, frozen=True):
     @property
     def takeover_s(self) -> float | None:
         """The claimed bound of `takeover`, or None."""
-        claim = self.claims.get("takeover")
-        if isinstance(claim, str):
-            return durations.seconds(claim)
-        return float(claim) if type(claim) in (int, float) and 0 < claim < 1e9 else None  # type: ignore[arg-type,operator]
+        return claimed_s(self.claims.get("takeover"))
 
 
 def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> LeaseFile:
     """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
     problems = [Problem("", key, why) for key, why in _FOR_SERVERS.items() if key in document]
-    defaults = placeholders.defaults(document.get("settings", {}), problems)
-    document = placeholders.with_settings(document, {**defaults, **(settings or {})})
+    document = placeholders.with_settings(document, settings, problems)
     document = {key: value for key, value in document.items() if key not in _FOR_SERVERS}
     if isinstance(table := document.get("patterns"), dict):
         document["patterns"] = {key: value if isinstance(value, list) else [value] for key, value in table.items()}
@@ -157,8 +153,7 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     yield from out_of_range(file)
     yield from schema.file_clashes(file.files)
     yield from schema.null_characters({"": file, "probe": file.probe})
-    if not schema.NAME.fullmatch(file.name):
-        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {file.name!r}")
+    yield from schema.name_problems(file.name)
     if isinstance(document.get("start", ""), str) and not file.start.strip():
         yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
     if problem := count_problem(file.store, file.stores):
@@ -224,8 +219,7 @@ def _store_copy(path: Path, name: str) -> Path:
 
 def store_of(document: Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
     """The key `store` of a document that may be invalid, with these settings.  Empty if it has none."""
-    defaults = placeholders.defaults(document.get("settings"), [])
-    text = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("store")
+    text = placeholders.with_settings(document, settings).get("store")
     return text if isinstance(text, str) else ""
 
 

@@ -220,12 +220,7 @@ class LeaseSystem:
 
     def _values(self, host: str) -> dict[str, str]:
         """The values of the placeholders for this candidate."""
-        peers = {name: fill(self.file.peers.format, self._own_values(name)) for name in self._nodes}
-        separator = self.file.peers.separator
-        return self._own_values(host) | {
-            "peers": separator.join(peers.values()),
-            "others": separator.join(peer for name, peer in peers.items() if name != host),
-        }
+        return self.file.peers.values_on(host, {name: self._own_values(name) for name in self._nodes})
 
     def _own_values(self, host: str) -> dict[str, str]:
         node, index = self._nodes[host], list(self._nodes).index(host)

@@ -79,8 +79,14 @@ def _problem(name: str, value: Any) -> str:
     return ""
 
 
-def with_settings(document: Document, settings: Mapping[str, Value]) -> Document:
-    """The document with these settings, both in its table `[settings]` and in place of their placeholders."""
+def with_settings(
+    document: Document, changes: Mapping[str, Value] | None = None, problems: list[Problem] | None = None
+) -> Document:
+    """The document with its settings and these changes, both in `[settings]` and in place of their placeholders.
+
+    Each invalid setting of the document is left out, and adds to `problems`.
+    """
+    settings = {**defaults(document.get("settings", {}), [] if problems is None else problems), **(changes or {})}
     values = {name: _as_text(value) for name, value in settings.items()}
 
     def filled(key: str, value: Any, depth: int) -> Any:
@@ -94,7 +100,7 @@ def with_settings(document: Document, settings: Mapping[str, Value]) -> Document
             return {name: filled(name, item, depth + 1) for name, item in value.items()}
         return value
 
-    return {key: filled(key, value, 0) for key, value in document.items()} | {"settings": dict(settings)}
+    return {key: filled(key, value, 0) for key, value in document.items()} | {"settings": settings}
 
 
 def _evaluate(formula: str, settings: Mapping[str, Value]) -> str:

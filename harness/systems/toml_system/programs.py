@@ -94,8 +94,7 @@ def _table(document: toml.Document) -> dict[str, Any]:
 
 def of_document(document: toml.Document, system_file: Path) -> list[Program]:
     """The valid programs of a document that may be invalid, with the defaults of its settings."""
-    settings = placeholders.defaults(document.get("settings"), [])
-    return list(decode(_table(placeholders.with_settings(document, settings)), system_file, []).values())
+    return list(decode(_table(placeholders.with_settings(document)), system_file, []).values())
 
 
 def versioned(document: toml.Document, system_file: Path, settings: Mapping[str, Any]) -> Program | None:

@@ -56,8 +56,7 @@ def read_document(path: Path) -> toml.Document:
 def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
     """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
     problems: list[Problem] = []
-    defaults = placeholders.defaults(document.get("settings", {}), problems)
-    document = placeholders.with_settings(document, {**defaults, **(settings or {})})
+    document = placeholders.with_settings(document, settings, problems)
     system = _decode(document := _with_log_format(document, problems), problems)
     system = msgspec.structs.replace(
         system,
@@ -82,14 +81,14 @@ def read_for_import(path: Path) -> SystemFile:
             where=str(path),
             remedy="Write a file whose [patterns] have the key leads.",
         )
-    document = placeholders.with_settings(document, placeholders.defaults(document.get("settings", {}), problems))
+    document = placeholders.with_settings(document, problems=problems)
     system = _decode(_with_log_format(document, problems), problems)
     if not problems and not (system.imports.leads or system.log_patterns.get("leads")):
         polls = " ([poll] needs running servers, and takes [patterns] if it has none)" if system.poll.command else ""
         message = f"is missing: an import needs the line that a new leader logs, here or in [imports]{polls}"
         problems.append(Problem("patterns", "leads", message))
     system = msgspec.structs.replace(system, name=system.name or path.stem)
-    toml.refuse(path, [*problems, *_name_problems(system.name), *_source_problems(system)])
+    toml.refuse(path, [*problems, *name_problems(system.name), *_source_problems(system)])
     return system
 
 
@@ -171,7 +170,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from out_of_range(system)
     if system.clients is not None:
         yield from _client_problems(system.clients)
-    yield from _name_problems(system.name)
+    yield from name_problems(system.name)
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     elif isinstance(document["start"], str) and not system.start.strip():
@@ -189,7 +188,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
 
 
-def _name_problems(name: str) -> Iterator[Problem]:
+def name_problems(name: str) -> Iterator[Problem]:
     if not NAME.fullmatch(name):
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {name!r}")
 

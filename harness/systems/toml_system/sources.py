@@ -51,8 +51,7 @@ def _source(entry: Any) -> str | None:
 
 def names(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> list[str]:
     """The path of each file that `[files]` copies, as the document gives it.  The document may be invalid."""
-    defaults = placeholders.defaults(document.get("settings"), [])
-    table = placeholders.with_settings(document, {**defaults, **(settings or {})}).get("files")
+    table = placeholders.with_settings(document, settings).get("files")
     return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
 
 

@@ -296,11 +296,7 @@ class TomlSystem:
 def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str) -> dict[str, str]:
     """The values of the placeholders on this host."""
     values = {name: _node_values(nodes, name) | {"id": _identity(file, nodes, name)} for name in nodes}
-    peers = {name: fill(file.peers.format, values[name]) for name in nodes}
-    return values[host] | {
-        "peers": file.peers.separator.join(peers.values()),
-        "others": file.peers.separator.join(peer for name, peer in peers.items() if name != host),
-    }
+    return file.peers.values_on(host, values)
 
 
 def _identity(file: SystemFile, nodes: Mapping[str, Node], host: str) -> str:

@@ -19,6 +19,7 @@ convergence = "10s"
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Any, ClassVar
 
 import msgspec
@@ -28,6 +29,7 @@ from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
 from onethrone.harness.systems.toml_system import patterns
+from onethrone.harness.systems.toml_system.placeholders import fill
 
 Texts = tuple[str, ...]
 Patterns = tuple[Any, ...]
@@ -44,6 +46,12 @@ class PeersTable(msgspec.Struct, frozen=True):
 
     format: str = "{address}"
     separator: str = ","
+
+    def values_on(self, host: str, by_host: Mapping[str, dict[str, str]]) -> dict[str, str]:
+        """The values of the placeholders on a host: its own in `by_host`, and those two."""
+        peers = {name: fill(self.format, values) for name, values in by_host.items()}
+        others = (peer for name, peer in peers.items() if name != host)
+        return by_host[host] | {"peers": self.separator.join(peers.values()), "others": self.separator.join(others)}
 
 
 class PatternsTable(msgspec.Struct, frozen=True):
@@ -228,7 +236,11 @@ class SystemFile(msgspec.Struct, frozen=True):
 
     def bound_s(self, promise: str) -> float | None:
         """The claimed bound of a promise in seconds, or None if it is not claimed with one."""
-        claim = self.claims.get(promise)
-        if isinstance(claim, str):
-            return durations.seconds(claim)
-        return float(claim) if isinstance(claim, int | float) and not isinstance(claim, bool) else None
+        return claimed_s(self.claims.get(promise))
+
+
+def claimed_s(claim: Any) -> float | None:
+    """The seconds in a value of `[claims]`, or None if it is no bound."""
+    if isinstance(claim, str):
+        return durations.seconds(claim)
+    return float(claim) if type(claim) in (int, float) and 0 < claim < 1e9 else None
