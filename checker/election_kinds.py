@@ -28,6 +28,7 @@ class ElectionKind:
     Attributes:
         name: "servers" or "lease".
         evidence: What shows that somebody leads, as in "waiting for a first leader".
+        changes: What its changes of leader are called.
         usual_targets: The symbolic targets for the host that leads, and for one that does not.
         unsettled: The clause before "after 5 s", when the hosts have not come to rest.
         phases: By the name of each phase of a run, what it is for.
@@ -36,6 +37,7 @@ class ElectionKind:
 
     name: str
     evidence: str
+    changes: str
     usual_targets: tuple[str, str]
     unsettled: str
     phases: Mapping[str, str] = field(compare=False, repr=False)
@@ -45,6 +47,7 @@ class ElectionKind:
 AMONG_SERVERS = ElectionKind(
     name="servers",
     evidence="leader",
+    changes="elections",
     usual_targets=("leader", "follower"),
     unsettled="not every server follows one leader",
     phases={
@@ -60,6 +63,7 @@ AMONG_SERVERS = ElectionKind(
 THROUGH_LEASE = ElectionKind(
     name="lease",
     evidence="act",
+    changes="takeovers",
     usual_targets=("acting", "waiting"),
     unsettled="the store does not serve, or nobody acts,",
     phases={

@@ -30,6 +30,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from onethrone.checker.catalog import legacy_name
+from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
@@ -251,7 +252,7 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     unchanged = "No change was seen." if doubts else "No change."
     if not (old.runs and new.runs):
         unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
-    outcome = " ".join(_changes(failures, times, new.covered.lease)) or unchanged
+    outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
     return SystemChange(name, key.backend, result, outcome, doubts, failures, times, coverage)
 
@@ -282,7 +283,7 @@ def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> Fail
     )
 
 
-def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], has_lease: bool) -> Iterator[str]:
+def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], election: ElectionKind) -> Iterator[str]:
     """What changed for one system, the worst first."""
     new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
     if new:
@@ -290,7 +291,7 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], has
         more = f" {quantity(len(new) - 1, 'more failure is', 'more failures are')} new." if len(new) > 1 else ""
         yield f"New{chance}: {new[0].damage[0]}{more}"
     if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
-        yield f"{'Takeovers' if has_lease else 'Elections'} are slower after {join_with_and(slower)}."
+        yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
     if gone := [failure for failure in failures if failure.change == "gone"]:
         chance = ", perhaps by chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
         yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."

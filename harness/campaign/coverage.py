@@ -41,6 +41,7 @@ from typing import Annotated, Any
 import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.history import Op, read
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.campaign.journal import Amount, Measure
@@ -151,6 +152,11 @@ class Coverage(msgspec.Struct):
     """The number of leaderships, with or without an epoch."""
     lease: bool = False
     """Whether candidates competed for a lease."""
+
+    @property
+    def election(self) -> ElectionKind:
+        """How the leaders of these runs were chosen."""
+        return THROUGH_LEASE if self.lease else AMONG_SERVERS
 
     def add(self, other: Coverage) -> None:
         for name in ("faults", "victims", "partitions"):

@@ -6,7 +6,6 @@ while slows all of them.
 
     schedules     the plan and the schedule of a run
     rounds        the history of a run -> what happened in each round
-    lease_rounds  the same where candidates compete for a lease
     metrics       the rounds of all runs -> `Failover`, which is `failover.json`
     baseline      what got worse since an earlier `failover.json`, and the rank test
     measurement   executes the runs that are missing

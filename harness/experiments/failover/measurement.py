@@ -24,7 +24,6 @@ from onethrone.harness import HarnessError
 from onethrone.harness.common.progress import Progress, time_left
 from onethrone.harness.experiments.failover import metrics, report, schedules
 from onethrone.harness.experiments.failover.baseline import Baseline
-from onethrone.harness.experiments.failover.lease_rounds import read_lease_rounds
 from onethrone.harness.experiments.failover.metrics import Failover, FailoverRow, InvalidRun
 from onethrone.harness.experiments.failover.rounds import Round, RunRounds, read_rounds
 from onethrone.harness.plan import checks, trust
@@ -45,11 +44,6 @@ class MeasuredSystem(NamedTuple):
 
     system: str
     plan: Plan
-
-    @property
-    def has_lease(self) -> bool:
-        """Whether its candidates compete for a lease."""
-        return system_of(self.plan).profile().lease is not None
 
 
 class FailoverPlan(NamedTuple):
@@ -155,7 +149,7 @@ class Measurement:
         for path in paths:
             if path not in self._read:
                 try:
-                    self._read[path] = (read_lease_rounds if measured.has_lease else read_rounds)(path)
+                    self._read[path] = read_rounds(path)
                 except HistoryError as error:  # its folder was removed, or is damaged
                     self._progress.log(f"a run without rounds: {error}")
                     self._read[path] = RunRounds({})
@@ -194,7 +188,7 @@ class Measurement:
             settings=dict(profile.settings),
             servers=len(host_names(measured.plan)),
             fault=fault,
-            lease=measured.has_lease,
+            lease=profile.lease is not None,
         )
 
     def _broken(self, measured: MeasuredSystem) -> list[InvalidRun]:

@@ -18,6 +18,21 @@ come back without any change, and one time without a leader may hold several.
 
 Where a run has many groups, the one that was made last is measured.  With one group for clients, that is theirs.
 
+Where candidates compete for a lease, two other durations are measured:
+
+    fault          |
+    n2    act act act act act act act
+    n3             :              act act act act
+                   |<- takeover ->|<--->| overlap
+
+*   *Takeover* is the time from the fault to the first act of another candidate.  A round in which the old candidate
+    kept the lease has none.  That act may be a stale holder's, so the round need not have a change of leader.
+*   *Overlap* is the longest time for which two candidates surely acted at once, as the checker found it, whether it is
+    a violation or a limit.  It is 0 in most rounds.
+
+A round fails if nobody acted for longer than the bound of `takeover`.  It is *contested*, and not measured, if another
+candidate was still acting when the fault began.
+
 Silence proves the lack of a leader only if all reports arrived.  So the rounds of a run whose history is not
 complete are unknown.
 """
@@ -27,7 +42,7 @@ from __future__ import annotations
 import bisect
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Annotated, Literal, NamedTuple
 
@@ -37,15 +52,20 @@ from msgspec.structs import replace
 from onethrone.checker.history import HistoryError, Op, ordered, read
 from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.results import seconds
+from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
 """The time before a fault in which writes show how often they come."""
+HARMLESS_LEASES = 0.1
+"""A host that was late by less than this does not spoil a round: takeovers vary by more."""
 
 Outcome = Literal["led", "no leader", "not verified", "starved", "contested", "unknown"]
 """led           there was a leader again within the bound, or all the time
@@ -75,7 +95,7 @@ class Round(msgspec.Struct, frozen=True):
     """Its id in the schedule."""
     takeover_ms: Milliseconds | None = None
     overlap_ms: Milliseconds | None = None
-    """With a lease, these two take the place of the other durations (`lease_rounds`)."""
+    """With a lease, these two take the place of the other durations."""
     change: LeaderChange | None = None
     """The first change of leader in a measured round; None if the leader stayed, or came back without an election."""
 
@@ -90,6 +110,8 @@ class RunRounds(NamedTuple):
 def read_rounds(folder: Path) -> RunRounds:
     """The rounds of a run that were over when its history ended.  Raises HistoryError."""
     try:
+        if lease := Timeline.of(islice(read(folder), 1)).lease:
+            return RunRounds(_LeaseRounds(folder, lease).by_fault())
         return rounds_of(read(folder), folder.name)
     except msgspec.ValidationError as problem:
         raise HistoryError(folder, None, str(problem)) from None
@@ -108,7 +130,7 @@ def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
     return RunRounds(_ServerRounds(run, list(ordered(others)), sorted(writes)).by_fault(), str(version))
 
 
-class RoundsReader(ABC):
+class _RoundsReader(ABC):
     """Divides a run into rounds, and sets aside those that say nothing.  A subclass measures the others.
 
     Args:
@@ -167,7 +189,7 @@ class RoundsReader(ABC):
         yield from ((since, self.timeline.now) for since in starved.values())
 
 
-class _ServerRounds(RoundsReader):
+class _ServerRounds(_RoundsReader):
     """Measures servers that elect their leader.  `writes` has the time of each acknowledgment, in order."""
 
     def __init__(self, name: str, ops: Sequence[Op], writes: list[int]) -> None:
@@ -206,6 +228,43 @@ class _ServerRounds(RoundsReader):
             without_writes_ms=_longest_ms([before[-1], *during, end_ns]) if before else None,
             quiet_ms=_longest_ms(before) if len(before) > 1 else None,
             change=next((change for change in self._changes if fault.since <= change.since < end_ns), None),
+        )
+
+
+class _LeaseRounds(_RoundsReader):
+    """Measures candidates that compete for a lease."""
+
+    def __init__(self, folder: Path, lease: LeaseTerms) -> None:
+        super().__init__(folder.name, list(ordered(read(folder))))
+        verdict = check(folder)
+        violations = [violation for result in verdict.results for violation in result.violations]
+        self._overlaps = [finding for finding in (*violations, *verdict.limits) if finding.code == "overlap"]
+        self._changes = [takeover.plain() for takeover in takeovers_of(self.timeline)]
+        self._lease, self.harmless_ns = lease, round(HARMLESS_LEASES * lease.duration_ns)
+
+    def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
+        faults = sorted(self.timeline.faults.values(), key=lambda fault: fault.since)
+        times = [*(fault.took_effect for fault in faults), self.timeline.shutdown]
+        return zip(faults, times, times[1:], strict=False)
+
+    def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
+        start_ns, leaderships = fault.took_effect, self.timeline.lease_leaderships
+        rivals = [span for span, leadership in leaderships.spans() if leadership.host not in fault.targets]
+        first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)
+        gaps = [(max(since, start_ns), until) for since, until in leaderships.gaps(end_ns)]
+        if first_ns is not None and first_ns < start_ns:
+            return replace(round_, outcome="contested")
+        if any(until - since > self._lease.takeover_ns for since, until in gaps):
+            return replace(round_, outcome="no leader")
+        if first_ns is None and gaps and gaps[-1][1] == end_ns:
+            return round_
+        overlaps_s = [found.numbers["overlap_s"] for found in self._overlaps if start_ns <= (found.since or 0) < end_ns]
+        return replace(
+            round_,
+            outcome="led",
+            takeover_ms=None if first_ns is None else to_ms(first_ns - start_ns),
+            overlap_ms=1000.0 * max(overlaps_s, default=0),
+            change=next((change for change in self._changes if start_ns <= change.until < end_ns), None),
         )
 
 

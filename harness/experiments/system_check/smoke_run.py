@@ -77,7 +77,6 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     elif all(system.server(host).step_down for host in hosts):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
     unsupported = {kind for host in hosts for kind in system.server(host).unsupported_faults}
-    lease = system.profile().lease
     return Schedule.in_sequence(
         (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.kind not in unsupported),
         servers=len(hosts),
@@ -86,7 +85,7 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
         majority_recovery_s=GAP_S,
         full_recovery_s=GAP_S,
         until=CONVERGED,
-        lease_time_s=lease.duration_s if lease else 0.0,
+        lease_time_s=system.profile().lease_time_s,
     )
 
 

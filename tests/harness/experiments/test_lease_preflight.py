@@ -10,8 +10,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.experiments.lease_preflight import STEPS, read_costs
-from onethrone.harness.experiments.preflight import PreparedRun, answer_for_lease, prepare, table
+from onethrone.harness.experiments.preflight import LEASE_STEPS, PreparedRun, answer, prepare, read_costs, table
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs import run_schedule
@@ -31,8 +30,8 @@ def prepared(folder: Path, store: str = "etcd", **nemesis: Any) -> PreparedRun:
 def test_seven_steps_count_in_leases_and_wait_for_each_other(tmp_path: Path) -> None:
     schedule = prepared(tmp_path).schedule
     assert parse(schedule.to_json()) == schedule
-    assert [fault.id for fault in schedule.faults if fault.id != "handover"] == list(STEPS)
-    assert (len(STEPS), schedule.faults[-1].for_s) == (7, 12.0)
+    assert [fault.id for fault in schedule.faults if fault.id != "handover"] == list(LEASE_STEPS)
+    assert (len(LEASE_STEPS), schedule.faults[-1].for_s) == (7, 12.0)
     assert all(fault.after for fault in schedule.faults)
 
 
@@ -85,7 +84,7 @@ def test_each_step_gets_its_own_outage_and_overlap(tmp_path: Path) -> None:
     ensemble = ensemble_of(run.plan)
     write_history(tmp_path / "history.jsonl", run_schedule.run_op_value(run.plan, system_of(run.plan), ensemble))
     verdict = check(tmp_path)
-    result = answer_for_lease(run, verdict, read_costs(tmp_path, verdict))
+    result = answer(run, verdict, read_costs(tmp_path, verdict))
     assert result.summary == "No: mutual-exclusion did not hold"
     costs = {cost.fault: (cost.without_leader_ms, cost.overlap_ms, cost.why) for cost in result.faults}
     assert (costs["kill"], costs["cut"]) == ((4900, 0, ""), (0, 6000, "breaks mutual-exclusion"))

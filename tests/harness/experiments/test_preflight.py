@@ -10,7 +10,7 @@ import pytest
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.experiments.failover.rounds import Outcome, Round
-from onethrone.harness.experiments.preflight import COLD_START, FAULTS, answer, prepare, table
+from onethrone.harness.experiments.preflight import COLD_START, SERVER_STEPS, FaultCost, answer, cost_of, prepare, table
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import NemesisPlan, Plan
 from onethrone.harness.simulator.run import simulate
@@ -21,9 +21,12 @@ from tests.support.paths import HISTORIES
 PLAN = Plan(name="p", hosts=HostsPlan(simulated=3))
 
 
-def rounds(outcome: Outcome = "led") -> list[Round]:
+def costs(outcome: Outcome = "led") -> list[FaultCost]:
     """One of each fault; that of the kill ended so."""
-    return [Round("led" if name != "kill" else outcome, "", 1.0, 900.0, 1000.0, fault=name) for name in FAULTS]
+    return [
+        cost_of(Round("led" if name != "kill" else outcome, "", 1.0, 900.0, 1000.0, fault=name))
+        for name in SERVER_STEPS
+    ]
 
 
 def verdict(history: str) -> Verdict:
@@ -34,7 +37,7 @@ def test_six_faults_come_one_after_the_other_and_leave_time_to_settle(tmp_path: 
     schedule = prepare(PLAN, cold_start=True).schedule
     schedule.save(tmp_path / "schedule.json")
     assert schedules.load(tmp_path / "schedule.json") == schedule, "it is one that `run` accepts"
-    assert [fault.id for fault in schedule.faults] == list(FAULTS)
+    assert [fault.id for fault in schedule.faults] == list(SERVER_STEPS)
     assert all(
         schedule.end_s(fault) < later.at_s for fault, later in zip(schedule.faults, schedule.faults[1:], strict=False)
     )
@@ -44,7 +47,7 @@ def test_six_faults_come_one_after_the_other_and_leave_time_to_settle(tmp_path: 
 def test_a_cluster_is_never_started_cold_unless_that_is_allowed() -> None:
     prepared = prepare(PLAN, cold_start=False)
     assert COLD_START not in [fault.id for fault in prepared.schedule.faults]
-    result = answer(prepared, verdict("good-run"), rounds()[:-1])
+    result = answer(prepared, verdict("good-run"), costs()[:-1])
     assert result.valid is True
     assert "not asked for: --cold-start" in table(result)
 
@@ -55,7 +58,7 @@ def test_a_correct_cluster_passes_and_one_with_a_planted_bug_does_not() -> None:
     settings = SimulatorSettings(duration_s=prepared.schedule.duration_s)
     good, bad = (
         answer(
-            prepared, simulate(1, servers=3, schedule=prepared.schedule, bug=bug, settings=settings).verdict, rounds()
+            prepared, simulate(1, servers=3, schedule=prepared.schedule, bug=bug, settings=settings).verdict, costs()
         )
         for bug in ("", "forgets-epoch")
     )
@@ -76,7 +79,7 @@ def test_the_leader_is_cut_off_for_long_enough_to_break_each_bound(bug: str, pro
 
 @pytest.mark.parametrize("outcome", ["no leader", "not verified", "starved", "unknown"])
 def test_a_fault_that_showed_nothing_makes_the_answer_unknown(outcome: Outcome) -> None:
-    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds(outcome))
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), costs(outcome))
     assert result.valid == "unknown"
     assert result.summary.startswith("Unknown: kill the leader: ")
 
@@ -85,27 +88,29 @@ def test_a_fault_that_showed_nothing_makes_the_answer_unknown(outcome: Outcome) 
 def test_without_a_standing_leader_a_fault_only_has_to_happen(outcome: Outcome, valid: object) -> None:
     prepared = prepare(PLAN.replace(system="redis-sentinel"), cold_start=True)
     assert prepared.plan.nemesis.settle_s is None
-    assert answer(prepared, verdict("good-run"), rounds(outcome)).valid == valid
+    assert answer(prepared, verdict("good-run"), costs(outcome)).valid == valid
 
 
 def test_the_time_that_all_servers_take_to_start_is_held_against_nobody() -> None:
     started = Round("no leader", "", 1.0, 13_000.0, 13_000.0, fault=COLD_START)
-    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], started])
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*costs()[:-1], cost_of(started)])
     assert (result.valid, result.faults[-1].without_leader_ms) == (True, 13_000)
     never = msgspec.structs.replace(started, without_leader_ms=None)
-    assert answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], never]).valid == "unknown"
+    assert (
+        answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*costs()[:-1], cost_of(never)]).valid == "unknown"
+    )
 
 
 def test_a_promise_that_no_fault_tested_is_not_said_to_have_held() -> None:
     good = verdict("good-run")
     results = [msgspec.structs.replace(one, tested=one.name != "stepping-down") for one in good.results]
-    result = answer(prepare(PLAN, cold_start=True), msgspec.structs.replace(good, results=results), rounds())
+    result = answer(prepare(PLAN, cold_start=True), msgspec.structs.replace(good, results=results), costs())
     assert [promise.held for promise in result.promises if promise.promise == "stepping-down"] == ["not tested"]
     assert (result.valid, result.summary) == (True, "Every promise that was tested held; not tested: stepping-down")
 
 
 def test_a_fault_that_never_came_makes_the_answer_unknown() -> None:
-    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds()[1:])
+    result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), costs()[1:])
     assert (result.valid, result.summary) == ("unknown", "Unknown: kill the leader: the run ended before it")
     assert msgspec.json.decode(msgspec.json.encode(result))["faults"][0]["outcome"] == "unknown"
 

@@ -23,8 +23,7 @@ from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.failover import measurement, metrics, report
-from onethrone.harness.experiments.failover.lease_rounds import read_lease_rounds
-from onethrone.harness.experiments.failover.rounds import Round
+from onethrone.harness.experiments.failover.rounds import Round, read_rounds
 from onethrone.harness.experiments.failover.schedules import run_of
 from onethrone.harness.experiments.shrink import broken_alike
 from onethrone.harness.experiments.suspects import condensed
@@ -70,7 +69,7 @@ class Run(Story):
 
     def rounds(self, folder: Path) -> list[Round]:
         self.judged(folder)
-        return [round_ for rounds in read_lease_rounds(folder).by_fault.values() for round_ in rounds]
+        return [round_ for rounds in read_rounds(folder).by_fault.values() for round_ in rounds]
 
 
 def taken_over(last_act: float, at: float = 10.0, kind: str = "partition", **run: Any) -> Run:
