@@ -16,6 +16,7 @@ from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.common.transitions import typed
 from onethrone.harness.systems.interface import Ensemble, Profile, PromiseClaim, System
 
 SCHEMA = 1
@@ -131,7 +132,7 @@ def system_under_test(folder: Path) -> SystemUnderTest | None:
 def run_of(path: Path) -> RunOp | None:
     """The first op's value in a history or a run's folder; None if it cannot be read."""
     try:
-        return msgspec.convert({name: value for name, value in fields_of(path).items() if value is not None}, RunOp)
+        return typed(fields_of(path), RunOp)
     except msgspec.ValidationError:
         return None
 

@@ -223,12 +223,7 @@ class NemesisDriver:
         That cut is the run's test of `stepping-down`, and the last burst may have left an election unfinished.
         """
         fault, schedule = entry.fault, self._schedule
-        if fault is None or (entry.step, fault.kind, fault.targets, fault.for_s) != (
-            START,
-            ISOLATE.kind,
-            "leader",
-            None,
-        ):
+        if fault is None or (fault.kind, fault.targets, fault.for_s) != (ISOLATE.kind, "leader", None):
             return 0.0
         if fault.after:  # it has waited already
             return 0.0
