@@ -4,8 +4,8 @@ A batch has a range of the campaign's seeds, and makes one run for each. A rando
 guided batch starts a search (`harness.simulator.guided`) with its first seed, and each further seed stands for the
 search's next run. The rules:
 
-1.  `runs/<id>/seeds.jsonl` has two lines per seed: `{"seed": 7}` before the run, and `{"seed": 7, "outcome": {...}}`
-    after it is judged. When all are done, their sum is saved as `outcome.json`, and `seeds.jsonl` is removed.
+1.  The journal `runs/<id>/seeds.jsonl` has two lines per seed: `{"seed": 7}` before the run, and `{"seed": 7,
+    "outcome": {...}}` after it. When all are done, their sum is saved as `outcome.json`, and the journal is removed.
 2.  A batch that was killed resumes after the last seed that has an outcome. A search is a function of its seed, so it
     catches up by repeating its earlier runs, which are not counted again.
 3.  A run that was started `TRIES` times and never finished must crash or hang. It counts as unknown, and is skipped.
@@ -17,7 +17,6 @@ search's next run. The rules:
 from __future__ import annotations
 
 import contextlib
-import io
 import os
 import pickle
 import shutil
@@ -38,6 +37,7 @@ from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulator_settin
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.series.journal import Journal, lines
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
 from onethrone.harness.simulator.parameters import draw_parameters
@@ -66,7 +66,7 @@ def simulate(campaign: Path, folder: Path) -> None:
     for failure in total.failures:
         batch.saved[failure.signature.key] = batch.saved.get(failure.signature.key, 0) + bool(failure.folder)
     batch.saved[_UNKNOWN] = sum(bool(problem.folder) for problem in total.unknowns)
-    with (folder / SEEDS).open("ab", buffering=0) as file:
+    with contextlib.closing(Journal(folder / SEEDS)) as journal:
         for seed in range(job.seed + done, job.seed + job.seeds):
             if len(attempts) >= TRIES:
                 problem = _problem(f"its process died or hung, {TRIES} times", job, attempts[-1])
@@ -74,9 +74,9 @@ def simulate(campaign: Path, folder: Path) -> None:
             else:
                 if attempts:
                     batch.catch_up(attempts[-1])
-                _append(file, SeedRecord(seed, before=batch.search_runs))
+                journal.append(SeedRecord(seed, before=batch.search_runs))
                 outcome = batch.next(seed)
-            _append(file, SeedRecord(seed, outcome))
+            journal.append(SeedRecord(seed, outcome))
             total.add(outcome)
             attempts = []
     total.bytes = outcomes.size_of(folder)
@@ -103,33 +103,17 @@ def _problem(why: str, job: Job, record: SeedRecord) -> JobProblem:
     return JobProblem(f"in run {record.before + 1} of this seed's search: {why}", record.seed - record.before)
 
 
-def _append(file: io.FileIO, record: SeedRecord) -> None:
-    """Raises OSError. A partly written line is removed when the batch resumes."""
-    remaining = memoryview(msgspec.json.encode(record) + b"\n")
-    while remaining:
-        remaining = remaining[file.write(remaining) or 0 :]
-
-
 def _read_progress(path: Path) -> tuple[JobOutcome, int, list[SeedRecord]]:
     """The sum of the finished seeds, their number, and a record for each attempt at the next seed."""
     total, done = JobOutcome(), 0
     attempts: list[SeedRecord] = []
-    if not path.exists():
-        return total, done, attempts
-    complete_bytes = 0
-    decoder = msgspec.json.Decoder(SeedRecord)
-    with path.open("rb") as file:
-        for text in file:
-            if not text.endswith(b"\n"):
-                break  # torn by a kill
-            complete_bytes += len(text)
-            record = decoder.decode(text)
-            if record.outcome is None:
-                attempts.append(record)
-            else:
-                done, attempts = done + 1, []
-                total.add(record.outcome)
-    os.truncate(path, complete_bytes)
+    for line in lines(path) if path.exists() else ():
+        record = msgspec.json.decode(line, type=SeedRecord)
+        if record.outcome is None:
+            attempts.append(record)
+        else:
+            done, attempts = done + 1, []
+            total.add(record.outcome)
     return total, done, attempts
 
 

@@ -400,28 +400,28 @@ class Controller:
                 reason = why or exit_reason(code, folder, JUDGE_OUT)
                 outcome = JobOutcome(unknown=1, harness=[self._problem(job, f"it could not be judged: {reason}")])
             self._count(worker, outcome)
-        elif job.kind == "hosts":
-            self.state.append("end", id=job.id, code=code, why=why)
-            self._wait_if_killed(worker, code)
-            self._start(worker, pending, judge=True)
-        elif job.shrinks_on_hosts:
-            self._on_shrink_exit(worker, job, code, why)
         elif job.kind == "simulate":
             self._on_batch_exit(worker, pending, folder, code, why)
         else:
             self.state.append("end", id=job.id, code=code, why=why)
-            worker.pending = None
-            if why != INTERRUPTED:  # otherwise the next session starts it again
-                self.state.count_follow_up(job, code, why)
+            if code < 0 and job.worker != SIMULATOR:
+                self._wait_for_healing(job)
+            if job.kind == "hosts":
+                self._start(worker, pending, judge=True)
+            elif job.shrinks_on_hosts:
+                self._on_shrink_exit(worker, job, code, why)
+            else:
+                worker.pending = None
+                if why != INTERRUPTED:  # otherwise the next session starts it again
+                    self.state.count_follow_up(job, code, why)
 
-    def _wait_if_killed(self, worker: Worker, code: int) -> None:
+    def _wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
-        if code < 0 and not spec_of(self.plan, worker.name).provisioned:
-            worker.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S
+        for worker in self.workers:
+            if worker.name == job.worker and not spec_of(self.plan, worker.name).provisioned:
+                worker.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S - silent_s
 
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
-        self.state.append("end", id=job.id, code=code, why=why)
-        self._wait_if_killed(worker, code)
         stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # if it was killed, its run is, too
         failed = not why and code not in exit_codes.JUDGED
         logs = self.folder / "failures" / job.group / job.kind
@@ -511,23 +511,12 @@ class Controller:
             run = run_folder(folder)
             if run is not None and (run / "history.jsonl").exists():
                 self.state.append("end", id=job.id, code=-1, why=INTERRUPTED)
-                if not spec_of(self.plan, job.worker).provisioned:
-                    self._wait_for_healing(job, run)
+                self._wait_for_healing(job, max(0.0, time.time() - (run / "history.jsonl").stat().st_mtime))
             elif run is not None:
                 shutil.rmtree(folder, ignore_errors=True)  # nothing had happened yet
         if job.shrinks_on_hosts and pending.started and not pending.exited:
-            for worker in self.workers:
-                if worker.name == job.worker:
-                    self._wait_if_killed(worker, -1)
+            self._wait_for_healing(job)
         self.state.waiting.append(pending)
-
-    def _wait_for_healing(self, job: Job, run: Path) -> None:
-        """Let the hosts of a killed run heal themselves before the next run starts."""
-        silent_s = max(0.0, time.time() - (run / "history.jsonl").stat().st_mtime)
-        backoff_s = max(0.0, 2 * self.plan.heal_after_s + BACKOFF_S - silent_s)
-        for worker in self.workers:
-            if worker.name == job.worker:
-                worker.backoff_until = time.monotonic() + backoff_s
 
     def _write_report(self) -> None:
         now = time.monotonic()

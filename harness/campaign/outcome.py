@@ -260,9 +260,7 @@ class JobOutcome(Tally):
 
 def save(outcome: JobOutcome, folder: Path) -> None:
     """Write `outcome.json` atomically.  Raises OSError."""
-    partial = folder / f".{FILE}.half"
-    partial.write_bytes(msgspec.json.encode(outcome))
-    partial.replace(folder / FILE)
+    files.write_atomically(folder / FILE, msgspec.json.encode(outcome))
 
 
 def load(folder: Path) -> JobOutcome | None:

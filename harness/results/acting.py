@@ -1,7 +1,8 @@
 """Which candidates for a lease act now.  It aims faults and ends waits; no verdict is made from it.
 
 The model.  A candidate never says that it has stopped, so it *acts* while its acts keep coming, and such a series of
-acts is taken for its leadership.  The history folds acts, so it shows the end of one too late for this.  The rules:
+acts is taken for its leadership.  The history folds acts, so `harness.common.lease_leaderships`, which
+reads it, learns of the end of one too late for this.  The rules:
 
 1.  A leadership ends with the process, or with a silence of a second, or of three times the candidate's own pace if
     that is longer.  Until the pace is known, it is a third of the lease.
