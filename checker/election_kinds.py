@@ -27,6 +27,8 @@ class ElectionKind:
 
     Attributes:
         name: "servers" or "lease".
+        host: What to call any host of a run: with a lease, not all are servers.
+        contender: What to call a host that may lead.
         evidence: What shows that somebody leads, as in "waiting for a first leader".
         changes: What its changes of leader are called.
         usual_targets: The symbolic targets for the host that leads, and for one that does not.
@@ -36,6 +38,8 @@ class ElectionKind:
     """
 
     name: str
+    host: str
+    contender: str
     evidence: str
     changes: str
     usual_targets: tuple[str, str]
@@ -46,6 +50,8 @@ class ElectionKind:
 
 AMONG_SERVERS = ElectionKind(
     name="servers",
+    host="server",
+    contender="server",
     evidence="leader",
     changes="elections",
     usual_targets=("leader", "follower"),
@@ -62,6 +68,8 @@ AMONG_SERVERS = ElectionKind(
 
 THROUGH_LEASE = ElectionKind(
     name="lease",
+    host="host",
+    contender="candidate",
     evidence="act",
     changes="takeovers",
     usual_targets=("acting", "waiting"),

@@ -148,6 +148,11 @@ class InjectedFault(msgspec.Struct):
         return self.failed if self.stopped is None else self.stopped
 
     @property
+    def label(self) -> str:
+        """Such as "f7 partition bridge"."""
+        return f"{self.id} {self.kind} {self.shape}".rstrip()
+
+    @property
     def takes_down(self) -> list[str]:
         """The hosts whose servers it stops."""
         return self.affected("down")

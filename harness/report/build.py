@@ -44,7 +44,7 @@ from onethrone.harness.report.groups import ELECTIONS_MAX, GROUPS_MAX, group_row
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.incident_view import IncidentView, incident_view
 from onethrone.harness.report.lanes import Lanes
-from onethrone.harness.report.lease_view import lease_data, lease_view
+from onethrone.harness.report.lease_view import lease_view
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
@@ -216,10 +216,11 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
     }
     if lease is None:
         return view
-    drawn = lease_data(timeline, violations, verdict.limits)
     return view | {
         "lease": lease,
-        "data": view["data"] | drawn,
+        "election": timeline.election,
+        "run": facts | {"quorum": "", "bounds": []},  # they are the store's, which is not under test
+        "data": view["data"] | lease.data,
         "story_log": run.logs.during(opening.servers, opening.focus),
     }
 

@@ -31,6 +31,9 @@ FENCE = (
 _LABELS = {"crashed": "exited", "unknown": "no fault"}
 """A careful candidate exits on purpose, and may give up its lease without any fault."""
 
+_Overlap = tuple[int | None, Violation]
+"""An overlap comes with the number of its violation, or with None if it is a limit."""
+
 
 class LimitRow(NamedTuple):
     """An overlap that no lease can prevent."""
@@ -55,6 +58,8 @@ class LeaseView(NamedTuple):
     longest_overlap: tuple[int, int] | None
     story: Story
     """Of the longest limit, or else of the slowest takeover."""
+    data: dict[str, Any]
+    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
     advice: str = FENCE
 
 
@@ -71,39 +76,30 @@ def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Seque
     limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
     story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
     worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
+    gaps = timeline.lease_leaderships.gaps(min(timeline.shutdown, timeline.now))
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),
         _table(timeline, rows),
         limit_rows,
         len(limits),
-        max(gaps_of(timeline), key=lambda gap: gap[1] - gap[0], default=None),
+        max(gaps, key=lambda gap: gap[1] - gap[0], default=None),
         span_of(worst) if worst else None,
         limit_rows[0].story if limit_rows else story,
+        _data(timeline, gaps, numbered),
     )
 
 
-def gaps_of(timeline: Timeline) -> list[tuple[int, int]]:
-    """The times in which nobody acted, from the first act until the run began to shut down."""
-    return timeline.lease_leaderships.gaps(min(timeline.shutdown, timeline.now))
-
-
-def lease_data(timeline: Timeline, violations: Sequence[Violation], limits: Sequence[Violation]) -> dict[str, Any]:
-    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
+def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequence[_Overlap]) -> dict[str, Any]:
     hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
     number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
     spans = leaderships.spans()
     bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
-    return leader_row(bars, gaps_of(timeline)) | {
-        "lease": {
-            "tokens": [
-                "" if leadership.token is None else str(leadership.token) for leadership in leaderships.all
-            ],  # may be 64 bits
-            "acts": [span.acts for span, _ in spans],
-            "overlaps": [_overlap_data(timeline, limit, is_limit=True) for limit in limits]
-            + [_overlap_data(timeline, v, is_limit=False) for v in violations if v.code == "overlap"],
-        },
-    }
+    tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # as texts: they may have 64 bits
+    limits_first = sorted(overlaps, key=lambda pair: pair[0] is not None)  # so that violations are drawn over them
+    drawn = [_overlap_data(timeline, overlap, is_limit=number is None) for number, overlap in limits_first]
+    acts = [span.acts for span, _ in spans]
+    return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "acts": acts, "overlaps": drawn}}
 
 
 def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
@@ -154,7 +150,7 @@ def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     )
 
 
-def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> ChangeRow:
+def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[_Overlap]) -> ChangeRow:
     disruption, again = takeover.blame.disruption, " again" if takeover.new_leader == takeover.old_leader else ""
     return ChangeRow(
         takeover,
@@ -167,8 +163,7 @@ def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[tuple[int | 
     )
 
 
-def _in_between(takeover: Takeover, overlaps: Sequence[tuple[int | None, Violation]]) -> Figure:
-    """An overlap comes with the number of its violation, or with None if it is a limit."""
+def _in_between(takeover: Takeover, overlaps: Sequence[_Overlap]) -> Figure:
     old, new = takeover.old, takeover.new
     for number, overlap in overlaps:
         since, until = span_of(overlap)

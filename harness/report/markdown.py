@@ -56,7 +56,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_contract(view),
         *_finding(view),
         *_commands(path, verdict),
-        *_log_lines(view["story_log"], "candidates'" if "lease" in view else "servers'"),
+        *_log_lines(view["story_log"], verdict.election.contender),
         *_violations(view["violated"]),
         *_limits(view),
         *_fault_damage(verdict),
@@ -217,9 +217,9 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
     yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
-def _log_lines(lines: Sequence[LogLine], whose: str) -> Iterator[str]:
+def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
     if lines:
-        yield f"### From the {whose} logs"
+        yield f"### From the {contender}s' logs"
         yield fenced(
             (f"{timestamp(line.time)}  {line.place}  {truncate(line.message, LOG_LINE_MAX)}" for line in lines), "text"
         )
@@ -241,8 +241,9 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
     yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
     where = ["simulated"] if run["simulated"] else []
     seed = [f"seed {run['seed']}"] if run["seed"] else []
-    hosts = view["lease"].setup if "lease" in view else plural(len(view["hosts"]), "server")
-    if "lease" in view:
+    hosts = plural(len(view["hosts"]), "server")
+    if lease := view.get("lease"):
+        hosts = lease.setup
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
         yield "Store", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
     yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])

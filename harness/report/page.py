@@ -15,6 +15,7 @@ from urllib.parse import quote
 from jinja2 import pass_context
 from jinja2.runtime import Context
 
+from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
@@ -123,9 +124,8 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "started": started,
         "program": version.full(),
     }
-    return _PAGE.render(
-        {"folder_url": "", "campaign_url": "", "lease": None, "incident": None, **view, **context}, _script()
-    )
+    defaults = {"folder_url": "", "campaign_url": "", "election": AMONG_SERVERS, "lease": None, "incident": None}
+    return _PAGE.render({**defaults, **view, **context}, _script())
 
 
 @pass_context

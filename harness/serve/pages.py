@@ -215,14 +215,9 @@ def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
 
 def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
-        _Band(
-            *_position(max(fault.since, now - window), fault.until or now, now, window),
-            "fault",
-            "",
-            f"{fault.id} {fault.kind}",
-        )
-        for fault in scene.faults.values()
-        if host in fault.hosts and (fault.until is None or fault.until > now - window)
+        _Band(*_position(max(fault.since, now - window), fault.until or now, now, window), "fault", "", fault.label)
+        for fault in scene.faults
+        if host in fault.targets and (fault.until is None or fault.until > now - window)
     ]
 
 

@@ -35,7 +35,8 @@ from typing import TextIO
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.watch.status import FaultStatus, RunStatus, ServerStatus
+from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.watch.status import RunStatus, ServerStatus
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, load
 
@@ -251,13 +252,13 @@ def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]
     line.append((f"{epoch:<9}  ", style if kind == "leading" else ""))
     follows = status.name_of(server.leader) if kind in ("following", "observing") else ""
     line.append((f"{follows:<{name}}  ", ""))
-    line.append((", ".join(f"{fault.id} {fault.kind}" for fault in status.hits(server.host)), RED))
+    line.append((", ".join(fault.label for fault in status.hits(server.host)), RED))
     return line
 
 
 def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
-    def describe(fault: FaultStatus) -> str:
-        text = f"{fault.id} {fault.kind} {' '.join(fault.hosts)}"
+    def describe(fault: InjectedFault) -> str:
+        text = f"{fault.label} {' '.join(fault.targets)}"
         return f"{text} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else text
 
     faults = status.in_force
@@ -285,19 +286,14 @@ def _clients(status: RunStatus) -> list[Part]:
 def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
-    leads = (
-        plural(status.timeline.lease_leaderships.count, "leadership")
-        if status.timeline.lease
-        else plural(len(status.epochs), status.words.epoch)
-    )
+    leads, all_clear = plural(len(status.epochs), status.words.epoch), "no violation found"
+    if status.timeline.lease:
+        leads, all_clear = plural(status.timeline.lease_leaderships.count, "leadership"), status.overlaps_text
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
-    if status.timeline.lease and not violations:
-        style = YELLOW if status.overlaps or len(status.acting) > 1 else GREEN
-        return [[("so far   ", DIM), (status.overlaps_text, style), (counts, "")]]
     if not violations and not checker.suspected:
-        return [[("so far   ", DIM), ("no violation found", GREEN), (counts, "")]]
+        return [[("so far   ", DIM), (all_clear, YELLOW if status.overlaps else GREEN), (counts, "")]]
     return [
         [("so far   ", DIM), (f"{plural(len(violations), 'violation')} found", RED if violations else ""),
          (f", {len(checker.suspected)} suspected" if checker.suspected else "", YELLOW), (counts, "")],

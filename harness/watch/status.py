@@ -74,25 +74,6 @@ class ServerStatus(NamedTuple):
     """What the system calls `epoch`; for a candidate, "token"."""
 
 
-class FaultStatus(NamedTuple):
-    """A fault as it is now.  `state` is "requested", "in force", "ending" or "over"."""
-
-    id: str
-    kind: str
-    hosts: list[str]
-    since: int
-    until: int | None
-    state: str
-    in_doubt: bool
-
-    @classmethod
-    def of(cls, fault: InjectedFault) -> FaultStatus:
-        steps = (("over", fault.until), ("ending", fault.stop_requested), ("in force", fault.started))
-        state = next((name for name, time in steps if time is not None), "requested")
-        kind = f"{fault.kind} {fault.shape}".rstrip()
-        return cls(fault.id, kind, fault.targets, fault.since, fault.until, state, fault.in_doubt)
-
-
 class Interval(NamedTuple):
     """A time in which a server stayed in one kind of state and in one epoch."""
 
@@ -128,10 +109,9 @@ class RunStatus:
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
-        self.overlaps = 0
-        """The number of leaderships that went on after a newer one had begun.  Only the verdict judges them."""
+        self._overlaps = 0
         self._overlapped: dict[str, int] = {}
-        """By candidate: when its latest such leadership began."""
+        """By candidate: the start of its latest leadership that counts among the overlaps."""
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -146,13 +126,10 @@ class RunStatus:
         return self.timeline.group_name(self.timeline.group) if self.timeline.group else ""
 
     @property
-    def phase(self) -> str:
-        return self.timeline.phases[-1].phase if self.timeline.phases else ""
-
-    @property
     def phase_text(self) -> str:
         """The phase, and what it is for; empty before the first."""
-        return self.timeline.election.phases.get(self.phase, self.phase)
+        phase = self.timeline.phases[-1].phase if self.timeline.phases else ""
+        return self.timeline.election.phases.get(phase, phase)
 
     @property
     def ended(self) -> bool:
@@ -217,9 +194,14 @@ class RunStatus:
         return [host for host, server in self.servers.items() if server.role == "acting"]
 
     @property
+    def overlaps(self) -> int:
+        """The number of leaderships that went on after a newer one had begun.  Only the verdict judges them."""
+        return max(self._overlaps, len(self.acting) - 1)
+
+    @property
     def overlaps_text(self) -> str:
         """What stands in place of the violations so far, since the promises of a lease are judged only at the end."""
-        count = max(self.overlaps, len(self.acting) - 1)
+        count = self.overlaps
         return f"{plural(count, 'overlap')} seen, to be judged at the end" if count else "no overlap seen"
 
     @property
@@ -232,18 +214,18 @@ class RunStatus:
         return self.timeline.leaders.leader(self.timeline.group)
 
     @property
-    def faults(self) -> dict[str, FaultStatus]:
+    def faults(self) -> list[InjectedFault]:
         """The faults of the window, except for those that still wait for their trigger."""
-        return {name: FaultStatus.of(fault) for name, fault in self.timeline.faults.items() if fault.outcome != "armed"}
+        return [fault for fault in self.timeline.faults.values() if fault.outcome != "armed"]
 
     @property
-    def in_force(self) -> list[FaultStatus]:
+    def in_force(self) -> list[InjectedFault]:
         """The faults that may be in force.  After the end of the run, all hosts are healed."""
-        return [] if self.ended else [fault for fault in self.faults.values() if fault.until is None]
+        return [] if self.ended else [fault for fault in self.faults if fault.until is None]
 
-    def hits(self, host: str) -> list[FaultStatus]:
+    def hits(self, host: str) -> list[InjectedFault]:
         """The faults in force that are aimed at this host."""
-        return [fault for fault in self.in_force if host in fault.hosts]
+        return [fault for fault in self.in_force if host in fault.targets]
 
     def remaining_s(self, now: int) -> float | None:
         """Seconds from `now`, in nanoseconds of the run, to the end of the schedule; None if that is not known."""
@@ -320,16 +302,16 @@ class RunStatus:
         rival = next((other for other in newer if leadership.since < other.since < op.time - SILENCE_NS), None)
         if rival is not None and self._overlapped.get(leadership.host) != leadership.since:
             self._overlapped[leadership.host] = leadership.since
-            self.overlaps += 1
+            self._overlaps += 1
             self._log(op, "leader", f"{leadership.host} has acted after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
-        fault, error = FaultStatus.of(event.fault), op.error or "no reason given"
-        if (event.step, event.type, event.fault.outcome) == ("start", "ok", "verified"):
+        fault, error = event.fault, op.error or "no reason given"
+        if (event.step, event.type, fault.outcome) == ("start", "ok", "verified"):
             self.verified += 1
-            self.kinds.add(event.fault.kind)
+            self.kinds.add(fault.kind)
         texts = {
-            ("start", "ok"): f"of {', '.join(fault.hosts)}",
+            ("start", "ok"): f"of {', '.join(fault.targets)}",
             ("start", "fail"): f"did not happen: {error}",
             ("start", "info"): f"is in doubt: {error}",
             ("change", "info"): f"is in doubt: {error}",
@@ -337,7 +319,7 @@ class RunStatus:
             ("stop", "info"): f"may still be in force: {error}",
         }
         if text := texts.get((event.step, event.type)):
-            self._log(op, "fault", f"{fault.id} {fault.kind} {text}")
+            self._log(op, "fault", f"{fault.label} {text}")
 
     def _log(self, op: Op, kind: str, text: str) -> None:
         self.events.append(LogEntry(op.time, kind, text[:TEXT_MAX]))

@@ -8,11 +8,11 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
-import { doingOf, isCandidate, isOnlyStore, isStore, tokenOf } from './lease.js';
+import { doingOf, isCandidate, isOnlyStore, isStore } from './lease.js';
 import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
-import { hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
+import { epochOf, hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
 /* The color says what a server is.  Its bar is lower while it starts, and while it joins a leader. */
@@ -70,7 +70,7 @@ const drawDown = (x, y, width) => {
 const labelsOf = (lane, k) => {
   const { words } = run;
   const role = roleOf(lane.s[k]);
-  if (isCandidate(lane)) return [doingOf(role) + tokenOf(lane.e[k]), doingOf(role)];
+  if (isCandidate(lane)) return [doingOf(role) + epochOf(lane.e[k]), doingOf(role)];
   if (isOnlyStore(lane)) return isEstablished(lane.s[k]) ? ['serving'] : [];
   const epoch = lane.e[k] < 0 ? '' : `${words.epoch} ${lane.e[k]}`;
   const withEpoch = (text) => (epoch ? [`${text} · ${epoch}`] : []);

@@ -3,10 +3,10 @@ import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
-import { doingOf, isCandidate, tokenOf } from './lease.js';
+import { doingOf, isCandidate } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
-import { LOOKING, PHASES, STARTING, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
+import { LOOKING, PHASES, STARTING, epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const EVIDENCE_MAX = 260;
 const tip = byId('tip');
@@ -55,10 +55,10 @@ const blockedCard = (lane, blocked) => {
 };
 const actingCard = (r) => {
   const acts = String(run.lease.acts[run.leaderships.indexOf(r)]);
-  return card(`${run.hosts[r.h].name} acts${tokenOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', acts]]);
+  return card(`${run.hosts[r.h].name} acts${epochOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', acts]]);
 };
 const candidateCard = (lane, k) => {
-  const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${tokenOf(lane.e[k], ' with ')}`;
+  const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${epochOf(lane.e[k], ' with ')}`;
   const rows = spanRows(lane.t[k], k + 1 < lane.n ? lane.t[k + 1] : run.end);
   return card(title, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
 };
@@ -67,8 +67,7 @@ const leadershipCard = (r) => {
   const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
   const impaired = without.slice(0, 5).join('; ');
   const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', impaired]];
-  const epoch = r.e < 0 ? '' : ` of ${run.words.epoch} ${r.e}`;
-  return card(`${run.hosts[r.h].name} is the ${run.words.leader}${epoch}`, rows);
+  return card(`${run.hosts[r.h].name} is the ${run.words.leader}${epochOf(r.e, ' of ')}`, rows);
 };
 const faultCard = (f) => {
   const [requested, started, undoRequested, ended] = f.t;
@@ -140,7 +139,7 @@ const cardOf = (hit, whole) => {
       ['from', timestamp(hit.phase.t)],
       ['details', hit.phase.details],
     ]);
-  if (hit.gap) return card(run.lease ? 'Nobody acts' : `No ${run.words.leader}`, spanRows(...hit.gap));
+  if (hit.gap) return card(run.wording.gap, spanRows(...hit.gap));
   if (hit.leadership) return (run.lease ? actingCard : leadershipCard)(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);
   return isCandidate(hit.lane) ? candidateCard(hit.lane, hit.k) : stateCard(hit.lane, hit.k, whole);

@@ -1,8 +1,9 @@
 /* The state of the cluster at one instant: links, servers and the healthy majority.
 
    It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
-import { doingOf, isCandidate, isOnlyStore, tokenOf } from './lease.js';
-import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES, hostOf, run, stateOf } from './run.js';
+import { doingOf, isCandidate, isOnlyStore } from './lease.js';
+import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
+import { epochOf, hostOf, run, stateOf } from './run.js';
 
 export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
 
@@ -54,7 +55,7 @@ export const describeState = (lane, t, cluster) => {
     if (level) faults.push(`${text}${possibly(level)}`);
   }
   // What a probe sees may act while the candidate's process is down.
-  if (isCandidate(lane)) return [...new Set([doingOf(state.role) + tokenOf(state.epoch, ', '), ...faults])];
+  if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return ['down', ...faults];
   if (isOnlyStore(lane)) return [state.established ? 'store, serving' : 'store, starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];

@@ -43,12 +43,11 @@ const findNames = (text, add) => {
       add(`${name}${run.words.zab ? `, id ${sid}` : ''}`, null, () => goToServer(lane));
   }
 };
-const wordForEpoch = () => (run.lease ? 'token' : run.words.epoch);
 const findEpochs = (text, epoch, add) => {
   run.leaderships.forEach((r, n) => {
-    const number = run.lease ? run.lease.tokens[r.e] : String(r.e);
+    const number = run.wording.number(r.e);
     if (number !== (epoch ? epoch[1].replace(/^0+(?=\d)/, '') : text)) return;
-    add(`${wordForEpoch()} ${number}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
+    add(`${run.wording.epoch} ${number}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
   });
 };
 /* Searches faults, violations, reasons and messages. */
@@ -95,7 +94,7 @@ const search = (query) => {
     add(`op ${index} in the history`, null, () => goToOp(index));
     return results;
   }
-  const word = wordForEpoch().toLowerCase();
+  const word = run.wording.epoch.toLowerCase();
   const epoch = text.startsWith(word) && /^\s*(\d+)$/.exec(text.slice(word.length));
   findNames(text, add);
   findEpochs(text, epoch, add);

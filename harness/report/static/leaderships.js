@@ -3,9 +3,8 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
-import { tokenOf } from './lease.js';
 import { used } from './legend.js';
-import { run } from './run.js';
+import { epochOf, run } from './run.js';
 import { view, xOf } from './view.js';
 
 const HALF = BAR / 2;
@@ -33,13 +32,12 @@ const drawOutages = (inView, top, extent) => {
   }
   for (const [a, b] of wide) {
     const [start, end] = widestGap(inView, Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
-    const texts = [`${run.lease ? 'nobody' : `no ${run.words.leader}`} for ${duration(b - a)}`, duration(b - a)];
+    const texts = [`${run.wording.nobody} for ${duration(b - a)}`, duration(b - a)];
     drawLabel(texts, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
 };
 
-const epochOf = (r) => (r.e < 0 ? '' : ` · ${run.words.epoch} ${r.e}`);
-const titleOf = (r) => run.hosts[r.h].name + (run.lease ? tokenOf(r.e) : epochOf(r));
+const titleOf = (r) => run.hosts[r.h].name + epochOf(r.e);
 
 /* Over a leadership, the times in which its leader could not lead. */
 const drawImpaired = (r, top) => {

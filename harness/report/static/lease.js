@@ -6,7 +6,7 @@ import { BAR, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
 import { used } from './legend.js';
-import { DOWN, LEADING, PAUSED, run } from './run.js';
+import { DOWN, LEADING, PAUSED, epochOf, run } from './run.js';
 import { xOf } from './view.js';
 
 const WIDTH_MIN = 3;
@@ -16,10 +16,6 @@ export const isCandidate = (lane) => lane.host.role === 'candidate';
 export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane);
 /* A store of one server has no elections to speak of. */
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
-
-/* Such as " · token 17"; empty if the leadership has none. */
-export const tokenOf = (leadership, separator = ' · ') =>
-  run.lease.tokens[leadership] ? `${separator}token ${run.lease.tokens[leadership]}` : '';
 
 /* What a candidate does in a role. */
 export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'acting' })[role] ?? 'waiting';
@@ -57,7 +53,7 @@ export const drawOverlaps = (top) => {
       const since = Math.max(a, r.a);
       const until = r.b - b < LAST_ACT ? r.b : b;
       if (stale !== null) drawBoth(since, until);
-      const texts = [doing + tokenOf(r.e), doing];
+      const texts = [doing + epochOf(r.e), doing];
       if (drawPart(since, until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
     }
   }

@@ -29,6 +29,7 @@ export const run = {
   notes: [], // a test's: the time `t`, and `text`
   outages: [],
   words: null, // the system's own (checker/vocabulary.py)
+  wording: null, // for the row of leaders, with or without a lease
   observed: [0, 0], // from the first start of a server to the end of the last quorum
   wholeStory: [], // its lines: the number `n`, the time `t`, the host `h` or null, and `text`
   storyGroup: 0,
@@ -53,6 +54,9 @@ export const run = {
 
 /* A role in the system's words; it follows "is". */
 export const nameOfRole = (role) => run.words.roles[ROLES[role]] || ROLES[role];
+/* Such as " · term 3" or " · token 17", for the `e` of a leadership; empty if it has none. */
+export const epochOf = (e, separator = ' · ') =>
+  run.wording.number(e) ? `${separator}${run.wording.epoch} ${run.wording.number(e)}` : '';
 export const roleOf = (state) => state % 10;
 export const phaseOf = (state) => Math.floor((state % 100) / 10);
 export const isEstablished = (state) => state >= 100;
@@ -91,6 +95,10 @@ const readPhases = () => {
 
 /* Who was the established leader of which epoch (`e`), on which host (`h`), from when (`a`) to when (`b`). */
 const readLeaderships = ({ e, h, a, b }) => {
+  const { epoch: name, leader } = run.words;
+  run.wording = run.lease
+    ? { epoch: 'token', row: 'who acts', nobody: 'nobody', gap: 'Nobody acts', number: (n) => run.lease.tokens[n] }
+    : { epoch: name, row: leader, nobody: `no ${leader}`, gap: `No ${leader}`, number: (n) => (n < 0 ? '' : `${n}`) };
   const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
   const holders = new Map(); // of an epoch, the server; or a set of them, as soon as there is another
   let until = -1;

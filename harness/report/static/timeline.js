@@ -71,7 +71,7 @@ const drawGutter = () => {
   if (storyTop() !== null) drawName('story', storyTop() + 9, colors.dim, 11);
   if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
-  drawName(run.lease ? 'who acts' : run.words.leader, leadersTop + BAR / 2, colors.dim, 11);
+  drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
     const { name, role, system } = lane.host;
     const remark = isStore(lane) ? 'store' : role === 'participant' ? system : role;
