@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis import target_lists
+from onethrone.nemesis import SEED_MAX, target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
@@ -57,9 +57,6 @@ _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}
 
 BYTES_MAX = 16 << 20
 """Maximum size of a file.  A thousand faults take 150 kB."""
-
-SEED_MAX = 2**31 - 1
-"""Maximum of every seed: a run's, a plan's, a simulation's."""
 
 SERVERS_MIN, SERVERS_MAX = 3, 99
 CANDIDATES_MIN = 2

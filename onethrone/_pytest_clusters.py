@@ -37,7 +37,7 @@ from onethrone.cluster import Cluster, describe_unknown
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.nemesis import SEED_MAX
 
 SHARED = "onethrone_shared_cluster"
 SCOPES: dict[str, Any] = {

@@ -19,7 +19,9 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
 from pathlib import Path
-from typing import Literal, TypedDict, Unpack, cast
+from typing import Annotated, TypedDict, Unpack, cast
+
+from msgspec import Meta
 
 from onethrone.checker import history
 from onethrone.checker import verdict as checker
@@ -35,15 +37,16 @@ from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.plan import custom, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords
-from onethrone.harness.plan.written_schedule import ScheduleData
+from onethrone.harness.plan.options import WEEK_S, Options, Repeat, RunOptions, ScheduleData, Seed, StrPath
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.leader_changes import leader_changes
 from onethrone.harness.results import verdict_file
-from onethrone.harness.runs.options import Options, RunOptions, StrPath, plan_of, results_of, run_path
+from onethrone.harness.runs.options import plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
-from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
+from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.schedule import ScheduleError
 
 __all__ = [
     "Client",
@@ -231,13 +234,13 @@ class _ImportOptions(TypedDict):
 
 
 class _SimulationOptions(TypedDict):
-    seed: int
-    servers: int
-    observers: int
+    seed: Seed
+    servers: Annotated[int, Meta(ge=3, le=99)]
+    observers: Annotated[int, Meta(ge=0, le=50)]
     bug: str
-    time_limit_s: float
+    time_limit_s: Annotated[float, Meta(ge=1, le=WEEK_S)]
     schedule: StrPath | ScheduleData
-    repeat: Literal["conditions", "times"]
+    repeat: Repeat
     results: StrPath
     name: str
 
@@ -250,7 +253,7 @@ def simulate(
     bug: str | None = None,
     time_limit_s: float | None = None,
     schedule: StrPath | ScheduleData | None = None,
-    repeat: Literal["conditions", "times"] | None = None,
+    repeat: Repeat | None = None,
     results: StrPath = "results",
     name: str = "simulated",
 ) -> Run:

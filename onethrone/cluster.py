@@ -36,12 +36,12 @@ from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarnin
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
-from onethrone.harness.plan.schema import Plan, WorkloadPlan
+from onethrone.harness.plan.options import Options, RunOptions, StrPath, WorkloadPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.live.channel import decode_error
 from onethrone.harness.runs.live.proxy import Ended, Proxy
 from onethrone.harness.runs.live.reported import ReportedViolations
-from onethrone.harness.runs.options import Options, RunOptions, StrPath
 from onethrone.harness.workloads.custom import CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
 

@@ -29,7 +29,7 @@ def consent(request: pytest.FixtureRequest) -> Iterator[None]:
     """Many lab tests reach their hosts through an OpenSSH config of their own: `run --yes-i-own-these-hosts`."""
     with pytest.MonkeyPatch.context() as environment:
         if request.node.get_closest_marker("lab"):
-            environment.setenv("ONETHRONE_RUN_OWN_HOSTS", "1")
+            environment.setenv("ONETHRONE_RUN_YES_I_OWN_THESE_HOSTS", "1")
         yield
 
 

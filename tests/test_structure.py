@@ -20,9 +20,6 @@ SEAMS = ("harness/systems/", "harness/hosts/provision/")
 OLD_NAMES = ["harness/cli/commands.py", "harness/plan/hosts.py", "harness/plan/toml_document.py"]
 """Each names `lab` once, as a command or a key that 0.3 has replaced."""
 
-NAMESAKES = ["harness/runs/options.py"]
-"""It reads the option `ssh` once, which is not the kind of host with that name."""
-
 
 def tree_of(file: Path) -> ast.Module:
     return ast.parse(file.read_text(encoding="utf-8"), str(file))
@@ -76,7 +73,7 @@ def test_outside_the_seams_nothing_depends_on_the_name_of_a_system_or_a_kind_of_
         if not relative_path(file).startswith(SEAMS)
         for line in keyed_by(tree_of(file), names)
     ]
-    assert [offender.partition(":")[0] for offender in offenders] == sorted(OLD_NAMES + NAMESAKES)
+    assert [offender.partition(":")[0] for offender in offenders] == OLD_NAMES
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,8 @@ from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.common.progress import Progress, working
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.plan.schema import NemesisPlan, host_names, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.runs.run_schedule import Capabilities

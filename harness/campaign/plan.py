@@ -44,23 +44,20 @@ from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks, custom, generator, toml_document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import address_problems, on_hosts
-from onethrone.harness.plan.schema import (
+from onethrone.harness.plan.options import (
     DAY_S,
     WEEK_S,
     BoundsPlan,
     EnsemblePlan,
-    HostsPlan,
+    HealAfter,
+    MaxDown,
     NemesisPlan,
-    Plan,
+    Probability,
     Seed,
     TimePlan,
     WorkloadPlan,
-    ensemble_of,
-    host_names,
-    system_of,
-    time_limit_s,
-    usual_hosts,
 )
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of, time_limit_s, usual_hosts
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import draw_schedule, run_value
@@ -102,9 +99,9 @@ class HostsSection(msgspec.Struct, frozen=True):
     """Your own hosts that faults may hit."""
     allow_host_clock: bool = False
     """Whether faults may set the hosts' own clocks."""
-    max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
+    max_down: MaxDown | None = None
     never: tuple[str, ...] = ()
-    """What faults may hit: see `harness.plan.schema.NemesisPlan`."""
+    """What faults may hit: see `harness.plan.options.NemesisPlan`."""
     unsupported_faults: tuple[str, ...] = ()
     """Kinds of fault that these hosts cannot do, and that are left out of fault sets.  The campaign finds them."""
     network: str = ""
@@ -264,9 +261,9 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
     targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
-    heal_after_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
-    triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
-    """Of runs on hosts: see `harness.plan.schema.NemesisPlan`."""
+    heal_after_s: HealAfter = 30.0
+    triggers: Probability = 0.0
+    """Of runs on hosts: see `harness.plan.options.NemesisPlan`."""
     canary: Canary = Canary()
     shrink: Shrink = Shrink()
     deadlines: Deadlines = Deadlines()
@@ -391,9 +388,9 @@ def with_consent(plan: CampaignPlan) -> CampaignPlan:
     return with_hosts(plan, allowed=allowed)
 
 
-def with_limits(plan: CampaignPlan, max_down: int | None, never: tuple[str, ...]) -> CampaignPlan:
+def with_limits(plan: CampaignPlan, limits: Limits) -> CampaignPlan:
     """The plan with these limits on top of its own, for its runs on hosts.  Raises UsageError."""
-    both = Limits(plan.hosts.max_down, plan.hosts.never).combined(Limits(max_down, never))
+    both = Limits(plan.hosts.max_down, plan.hosts.never).combined(limits)
     hosts = msgspec.structs.replace(plan.hosts, max_down=both.max_down, never=both.never)
     if hosts == plan.hosts:
         return plan

@@ -14,19 +14,31 @@ import click
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.harness import UsageError
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath, complete_system
+from onethrone.harness import Option, UsageError
+from onethrone.harness.cli.options import (
+    QUIET,
+    RESULTS,
+    SAFETY,
+    RunPath,
+    flags,
+)
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, system_option, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
-from onethrone.harness.runs import consent
-from onethrone.harness.runs.options import schedule_file, source_plan, trust_from_options
+from onethrone.harness.runs.options import (
+    schedule_file,
+    source_plan,
+    trust_of,
+    with_consent,
+    within_limits,
+)
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
 
@@ -53,33 +65,18 @@ RUNS, RUNS_MAX = 3, 1000
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
-@click.option(
-    "--system",
-    metavar="NAME",
-    help="The system under test. Default: the one in RUN's plan.",
-    shell_complete=complete_system,
-)
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Create N throwaway hosts (lab:N), or use existing hosts.")
-@OWN_HOSTS
-@TRUST
-@MAX_DOWN
-@NEVER
+@flags("hosts", *SAFETY, system="The system under test. Default: the one in RUN's plan.")
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json instead of a table.")
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+@QUIET
 def bisect(
     run: Path | None,
     versions: str | None,
     install: str | None,
     runs: int | None,
     promise: str | None,
-    system: str | None,
-    hosts: str | None,
-    own_hosts: bool,
-    trusted: bool,
-    max_down: int | None,
-    never: tuple[str, ...],
+    options: Options,
     resume: bool,
     results: Path,
     as_json: bool,
@@ -95,43 +92,35 @@ def bisect(
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
     if resume:
-        fixed = {
-            "--versions": versions,
-            "--install": install,
-            "--promise": promise,
-            "--system": system,
-            "--hosts": hosts,
-        }
-        if conflicts := [option for option, value in fixed.items() if value]:
+        fixed = {"versions": versions, "install": install, "promise": promise}
+        fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in SAFETY}
+        if conflicts := [Option(keyword) for keyword, value in fixed.items() if value]:
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
         path = (run or results / NAME / "latest").resolve()
-        plan, bisection = _load(path, trusted, own_hosts, max_down, never)
+        plan, bisection = _load(path, options)
         bisection.runs_per_release = runs or bisection.runs_per_release
         run_folder = folders.reopen(path)
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, bisection = _new_bisection(folders.resolve(run), versions, install, promise, system, hosts, trusted)
+        plan, bisection = _new_bisection(folders.resolve(run), versions, install, promise, options)
         bisection.runs_per_release = runs or RUNS
-        plan = _with_limits(plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts)), max_down, never)
+        plan = within_limits(with_consent(plan, options), options)
         run_folder = _create_folder(plan, bisection, results)
     _search(run_folder, plan, bisection, quiet)
     return _print(run_folder, bisection, as_json)
 
 
-def _load(
-    path: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
-) -> tuple[Plan, Bisection]:
+def _load(path: Path, options: Options) -> tuple[Plan, Bisection]:
     """The plan and the state of a bisection to resume.  Raises UsageError."""
     from onethrone.harness.experiments.bisect.bisection import load as load_bisection
     from onethrone.harness.experiments.bisect.runner import PLAN
 
     bisection = load_bisection(path)
-    plan = load(path / PLAN, trust.Trust(trusted), also=_unsafe_values(bisection), resumed=path)
-    plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
-    if max_down or never:  # they also apply when it is resumed again
-        plan = _with_limits(plan, max_down, never)
-        _save_plan(plan, bisection, path, sealed=not trusted)
+    plan = with_consent(load(path / PLAN, trust_of(options), also=_unsafe_values(bisection), resumed=path), options)
+    if "max_down" in options or "never" in options:  # they also apply when it is resumed again
+        plan = within_limits(plan, options)
+        _save_plan(plan, bisection, path, sealed="trust" not in options)
     return plan, bisection
 
 
@@ -161,13 +150,7 @@ def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -
 
 
 def _new_bisection(
-    run: Path,
-    versions: str,
-    install: str | None,
-    promise: str | None,
-    system: str | None,
-    hosts: str | None,
-    trusted: bool,
+    run: Path, versions: str, install: str | None, promise: str | None, options: Options
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and a bisection without runs.  Raises UsageError."""
     from onethrone.harness.experiments.bisect.bisection import Bisection, Release
@@ -179,9 +162,9 @@ def _new_bisection(
     from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)
-    plan, _ = source_plan(None, run, hosts, trust_from_options(trusted, hosts, None, system))
+    plan, _ = source_plan(None, run, str(options.get("hosts", "")), trust_of(options))
     original_mix = plan.hosts.systems
-    plan = system_option.apply(plan, system) if system else plan
+    plan = system_option.apply(plan, str(options["system"])) if "system" in options else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
     under_test = system_of(checks.check(plan, ""))
     if install is not None and PLACEHOLDER not in install:
@@ -227,21 +210,12 @@ def _subject(profile: Profile) -> str:
     )
 
 
-def _with_limits(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
-    """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
-    from onethrone.harness.runs.run_schedule import load_schedule
-
-    plan = checks.check(plan.limited(max_down, never), "")
-    load_schedule(plan)
-    return plan
-
-
 def _save_plan(plan: Plan, bisection: Bisection, folder: Path, *, sealed: bool = True) -> None:
     """Raises OSError."""
     from onethrone.harness.experiments.bisect.runner import PLAN, SCHEDULE
 
-    nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
-    trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _unsafe_values(bisection), sealed=sealed)
+    text = plan.with_key("nemesis.schedule", SCHEDULE).to_toml()
+    trust.write(folder / PLAN, text, _unsafe_values(bisection), sealed=sealed)
 
 
 def _versions(text: str, system: System, install: str | None) -> list[str]:

@@ -26,31 +26,31 @@ from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.webhook import url_of
-from onethrone.harness.cli import lease_options
 from onethrone.harness.cli.compile import suggest_compiling
 from onethrone.harness.cli.options import (
     JSON,
-    MAX_DOWN,
-    NEVER,
-    OWN_HOSTS,
+    QUIET,
     RESULTS,
-    SSH_CONFIG,
-    TRUST,
+    SAFETY,
     Duration,
-    complete_system,
+    flag,
+    flags,
+    with_system,
 )
 from onethrone.harness.common import durations, exit_codes
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import system_option, trust
+from onethrone.harness.plan import candidate_options, system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS
 from onethrone.harness.plan.file import own_copy
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.nemesis import SEED_MAX
 
 DEFAULT = Path("campaign.toml")
 _NAME_YOUR_SYSTEM = (
@@ -65,30 +65,35 @@ class _Options:
 
     path: Path | None
     systems: tuple[str, ...]
-    changes: tuple[str, ...]
     length_s: float | None
     hosts: tuple[str, ...]
-    ssh_config: Path | None
-    time_limit_s: float | None
-    seed: int | None
+    of_run: Options
     dry_run: bool
     init: bool
     resume: bool
-    own_hosts: bool
-    trusted: bool
-    max_down: int | None
-    never: tuple[str, ...]
     results: Path
     as_json: bool
     quiet: bool
 
+    @property
+    def changes(self) -> list[str]:
+        return list(self.of_run.get("settings", ()))
+
+    @property
+    def has_limits(self) -> bool:
+        return "max_down" in self.of_run or "never" in self.of_run
+
+    @property
+    def own_hosts(self) -> bool:
+        return "yes_i_own_these_hosts" in self.of_run
+
     def plan_keys(self) -> Document:
         """The keys of a plan that the options set, except for its targets."""
-        hosts = {"ensembles": list(self.hosts), "ssh_config": str(self.ssh_config or "")}
+        hosts = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
         keys = {
-            "seed": self.seed,
+            "seed": self.of_run.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
-            "time": self.time_limit_s and {"limit_s": self.time_limit_s},
+            "time": {"limit_s": self.of_run["time_limit_s"]} if "time_limit_s" in self.of_run else None,
             "hosts": {key: value for key, value in hosts.items() if value} or None,
         }
         return {key: value for key, value in keys.items() if value is not None}
@@ -96,43 +101,31 @@ class _Options:
 
 @click.command()
 @click.argument("path", metavar="[PLAN.toml|FOLDER]", required=False, type=click.Path(path_type=Path))
-@click.option(
-    "--system",
+@flag(
+    "system",
     "systems",
-    metavar="SYSTEM",
     multiple=True,
     help="Test this system, without a plan: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as "
     "MODULE:CLASS. Several systems take turns.",
-    shell_complete=complete_system,
 )
-@click.option(
-    "--set",
-    "changes",
-    metavar="KEY=VALUE",
-    multiple=True,
-    help="Change a setting of every --system. For one of several, write NAME/KEY=VALUE. May be given several times.",
+@flags(
+    *candidate_options.KEYWORDS,
+    settings="Change a setting of every --system. For one of several, write NAME/KEY=VALUE.",
 )
-@lease_options.as_system("systems")
 @click.option(
     "--for", "length_s", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length, or 8h."
 )
-@click.option(
-    "--hosts",
-    metavar="lab:N|containers:N|A,B,C",
+@flag(
+    "hosts",
     multiple=True,
     help="Create N throwaway hosts, or use existing hosts. Several sets of hosts run in parallel. Default: the plan's, "
     "or in a lab: clusters of 3 and 5, or a store and three candidates.",
 )
-@SSH_CONFIG
-@click.option(
-    "--time-limit",
-    "time_limit_s",
-    metavar="60s",
-    type=Duration(),
-    help="Length of each run on hosts. Default: 60 s, or longer if the system's bounds need it.",
-)
-@click.option(
-    "--seed", type=click.IntRange(0, SEED_MAX), help="The first seed. Default: the plan's, or with --system a new one."
+@flags(
+    "ssh_config",
+    *SAFETY,
+    time_limit_s="Length of each run on hosts. Default: 60 s, or longer if the system's bounds need it.",
+    seed="The first seed. Default: the plan's, or with --system a new one.",
 )
 @click.option("--dry-run", is_flag=True, help="Print what would run, and about how often. Do nothing.")
 @click.option(
@@ -142,14 +135,10 @@ class _Options:
     "every key.",
 )
 @click.option("--resume", is_flag=True, help="Continue the campaign in FOLDER. Default: the latest one.")
-@OWN_HOSTS
-@TRUST
-@MAX_DOWN
-@NEVER
 @RESULTS
 @JSON
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def campaign(**values: Any) -> int:
+@QUIET
+def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
     """Test a system for hours, shrink what fails, and write one report.
 
     \b
@@ -160,12 +149,14 @@ def campaign(**values: Any) -> int:
       onethrone campaign nightly.toml
       onethrone campaign --resume           after a kill, a reboot, or Ctrl-C
     """
-    options = _Options(**values)
-    _check_options(options)
-    _check_hosts(options)
-    if options.init:
-        return _init(options)
-    return _resume(options) if options.resume else _start(options)
+    if not options.keys().isdisjoint(candidate_options.KEYWORDS):
+        systems = (str(with_system(options | {"system": ",".join(systems)})["system"]),)
+    given = _Options(systems=systems, of_run=options, **values)
+    _check_options(given)
+    _check_hosts(given)
+    if given.init:
+        return _init(given)
+    return _resume(given) if given.resume else _start(given)
 
 
 def _check_options(options: _Options) -> None:
@@ -174,7 +165,7 @@ def _check_options(options: _Options) -> None:
     if options.init and (options.resume or options.dry_run):
         other = "--resume continues a campaign" if options.resume else "--dry-run writes nothing"
         raise UsageError(f"--init writes a plan, and {other}; give one of them")
-    if options.init and (options.max_down or options.never):
+    if options.init and options.has_limits:
         raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
     if options.resume and (options.systems or options.changes or shaping):
         raise UsageError(
@@ -199,7 +190,7 @@ def _check_hosts(options: _Options) -> None:
 
 
 def _start(options: _Options) -> int:
-    plan = plans.with_limits(_new_plan(options), options.max_down, options.never)
+    plan = plans.with_limits(_new_plan(options), limits_of(options.of_run))
     expected = forecast.forecast(plan, plan.length_s)
     forecast.refuse_if_too_short(expected)
     if options.dry_run:
@@ -252,17 +243,17 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
-    plan = plans.load(path, trust.Trust(options.trusted), resumed=folder)
-    plan = plans.with_limits(plan, options.max_down, options.never)
+    plan = plans.load(path, trust.Trust("trust" in options.of_run), resumed=folder)
+    plan = plans.with_limits(plan, limits_of(options.of_run))
     if options.dry_run:
         return plan
     if options.own_hosts:
         plan = plans.with_consent(plan)
     elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
         consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
-    if options.max_down or options.never:  # they also hold when it is resumed again
+    if options.has_limits:  # they also hold when it is resumed again
         try:
-            trust.write(path, plan.to_toml(), sealed=not options.trusted)
+            trust.write(path, plan.to_toml(), sealed="trust" not in options.of_run)
         except OSError as error:
             raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
     return plan
@@ -271,10 +262,10 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     if options.systems:
-        return plans.from_document(_document(options), limit_is_option=bool(options.time_limit_s))
+        return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
-    return plans.load(options.path or DEFAULT, trust.Trust(options.trusted), changes=options.plan_keys())
+    return plans.load(options.path or DEFAULT, trust.Trust("trust" in options.of_run), changes=options.plan_keys())
 
 
 def _document(options: _Options) -> Document:
@@ -405,10 +396,10 @@ def _init(options: _Options) -> int:
     path = options.path or DEFAULT
     text = TEMPLATE.format(path=path)
     if options.systems:
-        if click.get_current_context().params["candidate"]:
+        if "candidate" in options.of_run:
             options = dataclasses.replace(options, systems=(_keep_beside(options.systems[0], path),))
         document = _document(options)
-        plan = plans.from_document(document, limit_is_option=bool(options.time_limit_s))
+        plan = plans.from_document(document, limit_is_option="time_limit_s" in options.of_run)
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
         text = short_plan(document, str(path))
     try:

@@ -25,7 +25,7 @@ from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.options import PROMISE, TRUST, RunPath
+from onethrone.harness.cli.options import TRUST, RunPath, flag
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import working
 from onethrone.harness.results import run_op, verdict_file
@@ -41,7 +41,7 @@ VIOLATIONS_SHOWN = 10
 
 @click.command("check")
 @click.argument("path", type=RunPath(or_campaign=True))
-@PROMISE
+@flag("promises")
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
 @ci_options.given

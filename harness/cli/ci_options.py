@@ -39,7 +39,7 @@ def given(command: Callable[..., Any]) -> Callable[..., Any]:
     def with_files(*arguments: Any, junit: Path | None, summary: Path | None, **values: Any) -> Any:
         if not (junit or summary) or values.get("dry_run"):
             return command(*arguments, ci=None, **values)
-        ci = _begin(junit, summary, values.get("name") or "run")
+        ci = _begin(junit, summary, click.get_current_context().params.get("name") or "run")
         try:
             return command(*arguments, ci=ci, **values)
         except (Exception, KeyboardInterrupt) as error:

@@ -19,7 +19,7 @@ import click
 
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.cli.options import RESULTS, TRUST, Duration, dask_workers
+from onethrone.harness.cli.options import JSON, QUIET, RESULTS, TRUST, Duration, dask_workers
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, time_left
@@ -78,8 +78,8 @@ def _format_size(size: int) -> str:
 )
 @TRUST
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+@JSON
+@QUIET
 @click.pass_context
 def explore(
     ctx: click.Context,

@@ -3,27 +3,32 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import lease_options
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, complete_system
+from onethrone.harness.cli.options import (
+    QUIET,
+    RESULTS,
+    SAFETY,
+    flags,
+    with_system,
+)
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import system_option
+from onethrone.harness.plan import candidate_options, system_option
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.hosts import HostsPlan, on_hosts
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.plan.trust import Trust
 from onethrone.harness.results import folder as folders
-from onethrone.harness.runs import consent
+from onethrone.harness.runs.options import overridden, trust_of, with_consent
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
@@ -40,21 +45,17 @@ ROUNDS, ROUNDS_MAX = 20, 10_000
 FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
 HOSTS = 3
 
-_FIXED_OPTIONS = ("system", "faults", "hosts", "ssh_config", "ssh")
-"""Options that cannot change when a measurement is resumed."""
-_GIVEN = click.core.ParameterSource.COMMANDLINE
+_FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
+"""Options that cannot change when a measurement is resumed, like --faults."""
 
 
 @click.command()
 @click.argument("folder", metavar="[FOLDER]", required=False, type=click.Path(path_type=Path))
-@click.option(
-    "--system",
-    metavar="A,B,C",
-    default="onethrone",
-    help="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml.",
-    shell_complete=complete_system,
+@flags(
+    *candidate_options.KEYWORDS,
+    system="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml. "
+    "Default: onethrone.",
 )
-@lease_options.as_system()
 @click.option(
     "--faults",
     metavar="A,B",
@@ -62,17 +63,12 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     f"{LEASE_FAULTS}.",
 )
 @click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times. Default: 20.")
-@click.option(
-    "--hosts",
-    metavar="lab:N|A,B,C",
-    help="Create N throwaway hosts (lab:N), or use existing hosts. Default: lab:3, or a store and three candidates.",
+@flags(
+    "ssh_config",
+    "ssh",
+    *SAFETY,
+    hosts="Create N throwaway hosts, or use existing hosts. Default: lab:3, or a store and three candidates.",
 )
-@SSH_CONFIG
-@SSH
-@OWN_HOSTS
-@TRUST
-@MAX_DOWN
-@NEVER
 @click.option(
     "--baseline",
     metavar="FILE",
@@ -82,21 +78,12 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 @click.option("--resume", is_flag=True, help="Continue the measurement in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder, not a table.")
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-@click.pass_context
+@QUIET
 def failover(
-    ctx: click.Context,
+    options: Options,
     folder: Path | None,
-    system: str,
     faults: str | None,
     rounds: int | None,
-    hosts: str | None,
-    ssh_config: Path | None,
-    ssh: SshTransport | None,
-    own_hosts: bool,
-    trusted: bool,
-    max_down: int | None,
-    never: tuple[str, ...],
     baseline: Path | None,
     resume: bool,
     results: Path,
@@ -117,40 +104,29 @@ def failover(
     from onethrone.harness.common.progress import Progress
     from onethrone.harness.experiments.failover import metrics, report
     from onethrone.harness.experiments.failover.baseline import Baseline
-    from onethrone.harness.experiments.failover.measurement import (
-        MeasuredSystem,
-        Measurement,
-        check,
-        load_failover_plan,
-    )
+    from onethrone.harness.experiments.failover.measurement import Measurement, check, load_failover_plan
     from onethrone.harness.series.runner import resumable
 
     before = None
     if baseline is not None:
         file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
         before = Baseline(metrics.load(file, "--baseline"), str(file))
+    is_temporary, options = "candidate" in options, with_system(options)
     if resume:
-        if conflicts := [name for name in _FIXED_OPTIONS if ctx.get_parameter_source(name) is _GIVEN]:
+        if conflicts := [name for name in _FIXED_OPTIONS if name in options] or ["faults"] * (faults is not None):
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
         path = _latest(folder, results)
-        plan = load_failover_plan(path, rounds, Trust(trusted))
+        plan = load_failover_plan(path, rounds, trust_of(options))
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
-        on = on_hosts(HostsPlan(), provisioners.parse(f"lab:{HOSTS}" if hosts is None else hosts, ssh_config))
-        on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
-        plan = _new_plan(system, (faults or "").split(","), rounds or ROUNDS, Plan(hosts=on))
-        plan = _with_defaults(plan, hosts is None, faults is None, bool(ctx.params["candidate"]))
-    plan = plan._replace(
-        systems=tuple(MeasuredSystem(name, run_plan.limited(max_down, never)) for name, run_plan in plan.systems)
-    )
+        spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
+        base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
+        plan = _new_plan(system, (faults or "").split(","), rounds or ROUNDS, base)
+        plan = _with_defaults(plan, "hosts" not in options, faults is None, is_temporary)
+    plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
-    plan = plan._replace(
-        systems=tuple(
-            MeasuredSystem(name, run_plan.replace(hosts=consent.with_consent(run_plan.hosts, own_hosts)))
-            for name, run_plan in plan.systems
-        )
-    )
+    plan = _with_each_run(plan, lambda run: with_consent(run, options))
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
@@ -163,6 +139,10 @@ def failover(
     else:
         click.echo(f"{report.table(result)}\n\n{run_folder.report}")
     return exit_codes.of(result.valid)
+
+
+def _with_each_run(plan: FailoverPlan, change: Callable[[Plan], Plan]) -> FailoverPlan:
+    return plan._replace(systems=tuple(measured._replace(plan=change(measured.plan)) for measured in plan.systems))
 
 
 def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:

@@ -8,9 +8,9 @@ import shutil
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import cast
 
 import click
-from msgspec.structs import replace as replace_fields
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
@@ -21,6 +21,7 @@ from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan.options import Options
 
 DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")
 
@@ -76,9 +77,10 @@ def check(
     from onethrone.harness.plan.file import load
     from onethrone.harness.plan.hosts import host_spec, on_hosts
     from onethrone.harness.runs.cluster import check_together
-    from onethrone.harness.runs.options import trust_from_options
+    from onethrone.harness.runs.options import trust_of
 
-    plan = load(plan_path, trust_from_options(trusted, hosts_option, ssh_config)) if plan_path else plans.Plan()
+    options = cast(Options, {"trust": trusted, "hosts": hosts_option, "ssh_config": ssh_config})
+    plan = load(plan_path, trust_of(options)) if plan_path else plans.Plan()
     if plan_path and not hosts_option:
         spec = host_spec(plan.hosts)
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)
@@ -86,7 +88,7 @@ def check(
         spec = hosts_from_options(hosts_option, ssh_config)
     plan = plan.replace(hosts=on_hosts(plan.hosts, spec))
     if ssh:
-        plan = plan.replace(hosts=replace_fields(plan.hosts, ssh=ssh))
+        plan = plan.with_key("hosts.ssh", ssh)
     toml.refuse(plan_path or "", [problem for problem in checks.problems(plan) if problem.table == "hosts"])
     ports = plans.system_of(plan).profile().ports
     with registry.hosts_for(spec, _log) as up_hosts:

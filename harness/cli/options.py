@@ -1,100 +1,43 @@
-"""Options, and types of values, that several commands share."""
+"""Options, and types of values, that several commands share.  A run's flags follow from `harness.plan.options`."""
 
 from __future__ import annotations
 
+import functools
 import math
 import os
 import threading
+import types
+import typing
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, get_args, get_origin
 
 import click
 
-from onethrone.harness import UsageError
+from onethrone.harness import Option, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.durations import duration_s
-from onethrone.harness.hosts.ssh import SSH_TRANSPORTS
+from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
 from onethrone.harness.results.folder import refuse_campaign
 
-LONGEST_S = 1e9
-"""The longest time that a history can hold, about: 30 years."""
 NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
 
-SSH = click.option(
-    "--ssh",
-    type=click.Choice(SSH_TRANSPORTS),
-    default=None,
-    help="Connect with paramiko, or with the system's `ssh`, which obeys every line of its config. Default: paramiko.",
-)
-
-SSH_CONFIG = click.option(
-    "-F",
-    "--ssh-config",
-    type=click.Path(resolve_path=True, path_type=Path),
-    help="The OpenSSH config for the hosts. Default: your own.",
-)
-
-RESULTS = click.option(
-    "--results", type=click.Path(path_type=Path), default=Path("results"), help="The folder that holds all runs."
-)
-
 JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+QUIET = click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 
-OWN_HOSTS = click.option(
-    "--yes-i-own-these-hosts",
-    "own_hosts",
-    is_flag=True,
-    help="Allow faults on hosts that Onethrone did not create. You confirm that you have the owner's permission.",
-)
-
-PROMISE = click.option(
-    "--promise",
-    "promises",
-    metavar="FILE.py:NAME",
-    multiple=True,
-    help="Also judge this custom promise: FILE.py:NAME, MODULE:NAME, or an installed one. May be given several times.",
-)
-TRUST = click.option(
-    "--trust",
-    "trusted",
-    is_flag=True,
-    allow_from_autoenv=False,
-    help="Use the code, commands and SSH configuration of a run that you did not make here. Without this option they "
-    "are listed, and not run.",
-)
+Command = Callable[..., Any]
 
 
-REPEAT = click.option(
-    "--repeat",
-    type=click.Choice(["conditions", "times"]),
-    help="How to repeat a run's held faults: until the cluster has converged again, or for the times that they "
-    "took in that run. Default: conditions.",
-)
-MAX_DOWN = click.option(
-    "--max-down",
-    metavar="N",
-    type=click.IntRange(1, 99),
-    help="Start no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
-    "plan has a limit too, the lower one applies. Default: no limit.",
-)
-
-NEVER = click.option(
-    "--never",
-    metavar="HOST",
-    multiple=True,
-    help="Keep faults off this host, as well as those that the plan names. May be given several times.",
-)
-
-
-class Seconds(click.FloatRange):
-    """A finite number of seconds: `nan` is within any range that `click.FloatRange` knows."""
+class FiniteRange(click.FloatRange):
+    """A range without `nan`, which is within any range that `click.FloatRange` knows."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        seconds = super().convert(value, param, ctx)
-        if not math.isfinite(seconds) or seconds > LONGEST_S:
-            self.fail(f"{value} is not a number of seconds", param, ctx)
-        return seconds
+        number = super().convert(value, param, ctx)
+        if not math.isfinite(number):
+            self.fail(f"{value} is not a number", param, ctx)
+        return number
 
 
 class RunPath(click.Path):
@@ -142,6 +85,12 @@ def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str)
     return [incomplete[:last] + name for name in registry.names() if name.startswith(incomplete[last:])]
 
 
+def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    from onethrone.harness.systems.lease import stores
+
+    return [name for name in stores.names() if name.startswith(incomplete)]
+
+
 def dask_workers(scheduler: str, quiet: bool) -> int:
     """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
     from onethrone.harness.simulator.sweep import CONNECT_S, DaskClusterGone, workers_of
@@ -179,3 +128,99 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
         if not self._least_s <= seconds <= self._most_s:
             self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
         return seconds
+
+
+_ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
+    "system": {"shell_complete": complete_system},
+    "store": {"shell_complete": _complete_store},
+    "schedule": {"type": RunPath()},
+    "plan": {"type": click.Path(path_type=Path)},
+    "ssh_config": {"type": click.Path(resolve_path=True, path_type=Path)},
+    "results": {"type": click.Path(path_type=Path), "default": Path("results")},
+    "trust": {"allow_from_autoenv": False},
+}
+"""By keyword, what click needs beyond an option's declaration."""
+
+
+def flag(keyword: str, parameter: str = "", **changes: Any) -> Callable[[Command], Command]:
+    """The flag of an option of a run.
+
+    Args:
+        keyword: Its name in `Options`.
+        parameter: The command's parameter, and the end of its environment variable.  Default: the keyword less `_s`.
+        changes: Arguments of `click.option` that differ in this command, such as its `help`.
+    """
+    option = OPTIONS[keyword]
+    arguments = {"help": option.flag.help, "metavar": option.flag.metavar or None, **_click_type(keyword, option)}
+    arguments |= _ONLY_IN_A_SHELL.get(keyword, {}) | changes
+    if arguments.get("multiple"):
+        arguments["help"] += " May be given several times."
+    short = ["-F"] if keyword == "ssh_config" else []  # as for ssh
+    return click.option(*short, str(Option(keyword)), parameter or keyword.removesuffix("_s"), **arguments)
+
+
+def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
+    if option.type is bool:
+        return {"is_flag": True}
+    if option.type is int:
+        return {"type": click.IntRange(option.least, option.most)}
+    if option.type is float:
+        return {"type": (Duration if keyword.endswith("_s") else FiniteRange)(option.least, option.most)}
+    if get_origin(option.type) is Literal:
+        return {"type": click.Choice(get_args(option.type))}
+    is_union = get_origin(option.type) in (types.UnionType, typing.Union)
+    alternatives = get_args(option.type) if is_union else [option.type]
+    is_path = not option.flag.metavar and option.type in (StrPath, Sequence[StrPath])
+    return {"type": click.Path() if is_path else str, "multiple": str not in alternatives}
+
+
+def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
+    """Add options of a run to a command, which gets those that were given as `options`, an `Options`.
+
+    Args:
+        keywords: Their names in `Options`.
+        helps: More of them, which come first, each with its help in this command.
+    """
+
+    def decorate(command: Command) -> Command:
+        @functools.wraps(command)
+        def with_options(*arguments: Any, **values: Any) -> Any:
+            options = values.pop("options", {})
+            for keyword in (*helps, *keywords):
+                value = values.pop(keyword.removesuffix("_s"))
+                if any(isinstance(text, str) and not text.strip() for text in _each(value)):  # an unset variable
+                    raise UsageError("it is empty", where=Option(keyword), remedy="Give a value, or leave it out.")
+                if value not in (None, ()) and value is not False:
+                    options[keyword] = value
+            return command(*arguments, options=options, **values)
+
+        for keyword in reversed((*helps, *keywords)):
+            flag(keyword, help=helps.get(keyword, OPTIONS[keyword].flag.help))(with_options)
+        return with_options
+
+    return decorate
+
+
+def _each(value: object) -> tuple[object, ...]:
+    return value if isinstance(value, tuple) else (value,)
+
+
+def with_system(options: Options) -> Options:
+    """The options with `system` in place of --store and its companions.  Its file lasts as long as the command.
+
+    Raises:
+        UsageError: The options do not go together.
+    """
+    from onethrone.harness.plan import candidate_options
+
+    ctx = click.get_current_context()
+    system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
+    for notice in () if ctx.params.get("quiet") else notices:
+        click.echo(f"onethrone: {notice}", err=True)
+    others = {keyword: value for keyword, value in options.items() if keyword not in candidate_options.KEYWORDS}
+    return typing.cast(Options, others | ({"system": system} if system else {}))
+
+
+SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")
+SAFETY = ("yes_i_own_these_hosts", "trust", "max_down", "never")
+"""The options of every command that injects faults on hosts."""

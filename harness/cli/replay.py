@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import RunPath
+from onethrone.harness.cli.options import JSON, RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.results.verdict_file import saved_promises
 
@@ -33,7 +33,7 @@ from onethrone.harness.results.verdict_file import saved_promises
 @click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
 @click.option("--full-state", is_flag=True, help="Print the full state at each step, not only what changed.")
 @click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+@JSON
 def replay(
     run: Path,
     server: str | None,

@@ -14,7 +14,7 @@ import click
 from onethrone.checker.history import HistoryError
 from onethrone.harness import UsageError
 from onethrone.harness.cli.check import check_with_progress
-from onethrone.harness.cli.options import RunPath, Seconds
+from onethrone.harness.cli.options import FiniteRange, RunPath
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import report_path, rerun_command
@@ -27,6 +27,9 @@ from onethrone.harness.results import folder as folders
 
 TEXT_FORMATS = ("md", "summary", "junit")
 FORMATS = ("html", *TEXT_FORMATS, *EXPORT_FORMATS)
+
+LONGEST_S = 1e9
+"""The longest time that a history can hold, about: 30 years."""
 
 
 @click.command()
@@ -43,8 +46,8 @@ FORMATS = ("html", *TEXT_FORMATS, *EXPORT_FORMATS)
     help="For html: show this group on the timeline, in a run with many leaders. "
     "Default: the group of the first violation.",
 )
-@click.option("--since", type=Seconds(min=0), help="For shiviz: start at this second of the run.")
-@click.option("--until", type=Seconds(min=0), help="For shiviz: stop at this second of the run.")
+@click.option("--since", type=FiniteRange(0, LONGEST_S), help="For shiviz: start at this second of the run.")
+@click.option("--until", type=FiniteRange(0, LONGEST_S), help="For shiviz: stop at this second of the run.")
 @click.option("--json", "as_json", is_flag=True, help="For html and md: print the result as one JSON object.")
 def report(
     path: Path, form: str, out: Path | None, group: str | None, since: float | None, until: float | None, as_json: bool

@@ -22,16 +22,29 @@ import msgspec
 from onethrone.checker import catalog, synonyms
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration, RunPath
+from onethrone.harness.cli.options import (
+    JSON,
+    QUIET,
+    RESULTS,
+    SAFETY,
+    Duration,
+    RunPath,
+    flags,
+)
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.results.run_op import custom_promises
-from onethrone.harness.runs import consent
-from onethrone.harness.runs.options import schedule_file
+from onethrone.harness.runs.options import (
+    limits_of,
+    schedule_file,
+    with_consent,
+    within_limits,
+)
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
@@ -56,10 +69,7 @@ class _Options:
     tries: int
     failures: int
     explain: bool
-    own_hosts: bool
-    trusted: bool
-    max_down: int | None
-    never: tuple[str, ...]
+    of_run: Options
     results: Path
     as_json: bool
     quiet: bool
@@ -100,14 +110,11 @@ class _Options:
     help="Explain when the smallest case's failure became inevitable, and how the nearest passing run differs."
     " This takes a few seconds.",
 )
-@OWN_HOSTS
-@TRUST
-@MAX_DOWN
-@NEVER
+@flags(*SAFETY)
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def shrink_command(**values: Any) -> int:
+@JSON
+@QUIET
+def shrink_command(options: Options, **values: Any) -> int:
     """Find the smallest schedule that still breaks the promise that a run broke.
 
     RUN is a run's folder, simulated or from hosts, or a schedule.  Ctrl-C stops the search and saves the
@@ -125,16 +132,16 @@ def shrink_command(**values: Any) -> int:
 
     promises = [*catalog.promises(), *custom_promises(values["run"])]
     values["promise"] = synonyms.resolve(values["promise"].replace("_", "-"), promises)
-    options = _Options(**values)
-    plan = _check_run(options)
-    run_folder = None if options.out else folders.create(options.results, NAME)
-    folder = run_folder.path if run_folder else options.out
+    given = _Options(of_run=options, **values)
+    plan = _check_run(given)
+    run_folder = None if given.out else folders.create(given.results, NAME)
+    folder = run_folder.path if run_folder else given.out
     assert folder is not None
     try:
         with folders.named_in_errors(folder) if run_folder else contextlib.nullcontext():  # --out may hold other files
-            return _in_simulator(options, folder) if plan is None else _on_hosts(options, plan, folder)
+            return _in_simulator(given, folder) if plan is None else _on_hosts(given, plan, folder)
     except NotReproduced as error:
-        return _not_reproduced(error, folder, options.as_json)
+        return _not_reproduced(error, folder, given.as_json)
     finally:
         if run_folder:
             _link_or_discard(run_folder)
@@ -147,7 +154,16 @@ def _check_run(options: _Options) -> Plan | None:
     run = options.run
     if options.failures > options.tries:
         raise UsageError(f"--failures {options.failures} needs --tries {options.failures} or more")
-    plan = _with_limits(_plan_on_hosts(run, options.trusted, options.promise), run, options.max_down, options.never)
+    plan = _plan_on_hosts(run, "trust" in options.of_run, options.promise)
+    if "max_down" in options.of_run or "never" in options.of_run:
+        if plan is None:
+            raise UsageError(
+                "--max-down and --never are for hosts, and this run is shrunk in the simulator",
+                remedy="Leave them out.",
+            )
+        with_schedule = plan.with_key("nemesis.schedule", str(schedule_file(run))).with_key("nemesis.kinds", ())
+        within_limits(with_schedule, options.of_run)
+        plan = plan.limited(limits_of(options.of_run))
     if plan is None:
         source = load_source_run(run)
         for difference in source.differences(source.bug if options.planted_bug is None else options.planted_bug):
@@ -155,7 +171,7 @@ def _check_run(options: _Options) -> Plan | None:
         return None
     if options.bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
-    return plan.replace(hosts=consent.with_consent(plan.hosts, options.own_hosts))
+    return with_consent(plan, options.of_run)
 
 
 def _in_simulator(options: _Options, folder: Path) -> int:
@@ -253,23 +269,6 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
         refuse_if_it_needs_its_test(file.parent, promise, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
     return custom.for_search(plan, promise) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
-
-
-def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
-    """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
-    from onethrone.harness.plan import checks
-    from onethrone.harness.runs.run_schedule import load_schedule
-
-    if not (max_down or never):
-        return plan
-    if plan is None:
-        raise UsageError(
-            "--max-down and --never are for hosts, and this run is shrunk in the simulator", remedy="Leave them out."
-        )
-    plan = checks.check(plan.limited(max_down, never), "")
-    nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(schedule_file(run)), kinds=())
-    load_schedule(plan.replace(nemesis=nemesis))
-    return plan
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:

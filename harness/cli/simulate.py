@@ -23,7 +23,7 @@ from onethrone.checker.results import Valid
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
-from onethrone.harness.cli.options import REPEAT, RESULTS, Duration, RunPath, dask_workers
+from onethrone.harness.cli.options import JSON, QUIET, RESULTS, Duration, RunPath, dask_workers, flag
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, time_left
@@ -48,7 +48,8 @@ from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
-from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
+from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.schedule import ScheduleError
 
 if TYPE_CHECKING:
     from onethrone.harness.report.ci_files import CiFiles
@@ -142,7 +143,7 @@ class _Options:
     type=RunPath(needs_faults=True),
     help="Inject these faults: a schedule, or a run's folder.",
 )
-@REPEAT
+@flag("repeat")
 @click.option(
     "--bug",
     metavar="NAME|all|none",
@@ -171,8 +172,8 @@ class _Options:
 @RESULTS
 @click.option("--name", default="simulated", help="Name of the runs' folder in the results.")
 @ci_options.given
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+@JSON
+@QUIET
 def simulate_command(**values: Any) -> int:
     """Run our election server in a deterministic simulator, where a minute takes a fraction of a second.
 

@@ -17,16 +17,26 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli import lease_options
-from onethrone.harness.cli.options import JSON, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath, complete_system
+from onethrone.harness.cli.options import (
+    JSON,
+    QUIET,
+    RESULTS,
+    RunPath,
+    complete_system,
+    flags,
+    with_system,
+)
 from onethrone.harness.common import exit_codes
-from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import candidate_options, checks, system_option
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
-from onethrone.harness.runs import consent
-from onethrone.harness.runs.options import source_plan
+from onethrone.harness.runs.options import (
+    overridden,
+    source_plan,
+    with_consent,
+)
 from onethrone.harness.systems import notation, uploads
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.file import default_hosts
@@ -62,16 +72,16 @@ def system() -> None:
     help="Copy this system of the catalog, with its client.",
     shell_complete=complete_system,
 )
-@lease_options.given
-def init(path: Path | None, source: str | None, candidates: CandidateOptions) -> int:
+@flags(*candidate_options.KEYWORDS)
+def init(path: Path | None, source: str | None, options: Options) -> int:
     """Write a commented TOML file that describes a system, for you to fill in.  It never overwrites a file.
 
     FILE defaults to my-system.toml, or to NAME.toml with --from.  With --store it describes candidates for a lease.
     """
     from onethrone.harness.systems import scaffold
 
-    if candidates != CandidateOptions():
-        return _init_candidates(path, source, candidates)
+    if options:
+        return _init_candidates(path, source, candidate_options.candidates_of(options))
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
     click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
@@ -95,13 +105,15 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
 
 @system.command(short_help="Try a system in a short run, or on recorded logs.")
 @click.argument("name", metavar="FILE|SYSTEM", type=click.Path(), required=False)
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Try the system in a short run on these hosts.")
-@SSH_CONFIG
-@SSH
-@OWN_HOSTS
-@click.option("--set", "changes", metavar="KEY=VALUE", multiple=True, help="Change a setting of the system.")
-@lease_options.given
-@click.option("--kinds", metavar="A,B", help="Inject only these of the faults kill, partition and step-down.")
+@flags(
+    "ssh_config",
+    "ssh",
+    "yes_i_own_these_hosts",
+    "settings",
+    *candidate_options.KEYWORDS,
+    hosts="Try the system in a short run on these hosts.",
+    kinds="Inject only these of the faults kill, partition and step-down.",
+)
 @RESULTS
 @click.option(
     "--log",
@@ -115,16 +127,10 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
 @click.option("--server", type=click.IntRange(1, 99), help="The server that wrote the log or the output. Default: 1.")
 @click.option("--addresses", metavar="A,B,C", help="The addresses of the servers. Default: the run's, or a lab's.")
 @JSON
-@click.option("--quiet", is_flag=True, help="Print nothing but the result.")
+@QUIET
 def check(
     name: str | None,
-    hosts: str | None,
-    ssh_config: Path | None,
-    ssh: SshTransport | None,
-    own_hosts: bool,
-    changes: tuple[str, ...],
-    candidates: CandidateOptions,
-    kinds: str | None,
+    options: Options,
     results: Path,
     log_paths: tuple[Path, ...],
     poll: Path | None,
@@ -149,23 +155,20 @@ def check(
 
     Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
     """
+    hosts, changes = str(options.get("hosts", "")), list(options.get("settings", ()))
     if hosts and (log_paths or poll or server or addresses):
         raise UsageError("--hosts makes its own logs: leave out --log, --poll, --server and --addresses")
-    text = _system_to_check(name, candidates)
+    text = _system_to_check(name, options)
     lab = default_hosts(text, changes)
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
-    options = [*candidate_options.words(candidates), *(word for change in changes for word in ("--set", change))]
-    described = shlex.join([name, *options] if name else options)
+    words = candidate_options.words(candidate_options.candidates_of(options))
+    described = shlex.join([*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))])
     if lab and (log_paths or poll):
         raise UsageError("a candidate's lines are matched on its host", remedy=f"Try them with --hosts {lab}.")
     if hosts:
-        where = msgspec.structs.replace(plan.hosts, ssh_config=str(ssh_config or ""), ssh=ssh or plan.hosts.ssh)
-        nemesis = msgspec.structs.replace(plan.nemesis, kinds=tuple(kinds.split(",")) if kinds else ())
-        plan = checks.check(plan.replace(hosts=where, nemesis=nemesis), "")
-        plan = plan.replace(
-            name=f"{system_of(plan).profile().name}-check", hosts=consent.with_consent(where, own_hosts)
-        )
-        on_hosts = shlex.join(["--hosts", hosts, *(["-F", str(ssh_config)] if ssh_config else [])])
+        plan = checks.check(overridden(plan, options), "")
+        plan = with_consent(plan.replace(name=f"{system_of(plan).profile().name}-check"), options)
+        on_hosts = shlex.join(["--hosts", hosts, *(["-F", plan.hosts.ssh_config] if plan.hosts.ssh_config else [])])
         return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
     if log_paths or poll:
         result = _check_logs(plan, log_paths, poll, server, addresses)
@@ -175,12 +178,12 @@ def check(
     return _validate(plan, described, as_json)
 
 
-def _system_to_check(name: str | None, candidates: CandidateOptions) -> str:
-    if not name and candidates == CandidateOptions():
+def _system_to_check(name: str | None, options: Options) -> str:
+    if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
         raise click.UsageError("Name a file or a system, or give --store and --candidate.", click.get_current_context())
     if name and os.path.isfile(name) and not notation.is_file(name):
         raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
-    return lease_options.system_for(candidates, name or "")
+    return str(with_system(options | {"system": name or ""})["system"])
 
 
 def _validate(plan: Plan, described: str, as_json: bool) -> int:

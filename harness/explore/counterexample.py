@@ -31,7 +31,8 @@ from onethrone.harness.explore.server_states import (
     core_events,
 )
 from onethrone.harness.explore.state_space import PARTITION, SETTINGS, State, StateSpace, Transition
-from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
+from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
+from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.simulator.recorder import MemoryRecorder

@@ -40,7 +40,8 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.common import durations, files
 from onethrone.harness.plan import checks, file
-from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.report.changes.incident_file import Gap, Incident
 from onethrone.harness.systems import registry

@@ -2,26 +2,45 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import ExitStack
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, toml
+from onethrone.harness.plan.options import Options
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.lease import file, from_options, stores
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 
 EXAMPLE = Message(Option("store", "kubernetes"), " ", Option("candidate", "./my-operator"))
+KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "probe")
 
 
-def system_for(options: CandidateOptions, named: str, resources: ExitStack) -> tuple[str, list[Text]]:
-    """The system as `--system` takes it, and notices.  Raises UsageError.
+def candidates_of(options: Options) -> CandidateOptions:
+    """Those of the options that describe an election through a lease."""
+    return CandidateOptions(
+        os.fspath(options.get("store") or ""),
+        options.get("candidate") or "",
+        options.get("lease_time_s"),
+        options.get("stores"),
+        tuple(options.get("pypi") or ()),
+        tuple(os.fspath(path) for path in options.get("upload") or ()),
+        options.get("probe") or "",
+    )
 
-    `named` is the system that the user named, if any.  The file exists until `resources` is closed.
+
+def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
+    """The system as `--system` takes it, or "" if none is given; and notices.  Raises UsageError.
+
+    The file of a candidate exists until `resources` is closed.
     """
+    options, named = candidates_of(given), os.fspath(given.get("system") or "")
+    if options == CandidateOptions():
+        return named, []
     if named:
-        return named if options == CandidateOptions() else _with_overrides(named, options), []
+        return _with_overrides(named, options), []
     require_both(options)
     document = from_options.document(options, Path.cwd())
     path = resources.enter_context(files.temporary_folder()) / f"{document['name']}.toml"

@@ -35,7 +35,8 @@ from onethrone.checker.results import Result
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import toml_document, trust
-from onethrone.harness.plan.schema import DEFAULT_WORKLOAD, NO_WORKLOAD, Plan
+from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
 from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload

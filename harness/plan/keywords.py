@@ -10,19 +10,8 @@ from typing import Any, Literal, get_args, get_origin
 
 from onethrone.harness import Option, UsageError
 from onethrone.harness.common.toml import did_you_mean
-from onethrone.harness.plan.schema import DAY_S, WEEK_S
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.harness.plan.options import Declaration, declarations
 
-_RANGES = {
-    "seed": (0, SEED_MAX),
-    "time_limit_s": (1, WEEK_S),
-    "heal_after_s": (1, DAY_S),
-    "lease_time_s": (0.1, 3600),
-    "stores": (1, 9),
-    "max_down": (1, 99),
-    "servers": (3, 99),
-    "observers": (0, 50),
-}
 _NOUNS: dict[object, str] = {
     str: "a string",
     int: "a whole number",
@@ -38,24 +27,25 @@ _NOUNS: dict[object, str] = {
 
 def check_keywords(values: Mapping[str, object], keywords: type) -> None:
     """Raise UsageError, a line for each problem, unless the values fit the TypedDict `keywords`.  None always fits."""
-    hints = typing.get_type_hints(keywords)
+    hints = declarations(keywords)
     problems = [problem for key, value in values.items() if (problem := _problem(key, value, hints))]
     if problems:
         raise UsageError("\n".join(problems))
 
 
-def _problem(key: str, value: Any, hints: Mapping[str, Any]) -> str:
+def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str:
     if key not in hints:
         renamed = next((name for name in hints if str(Option(name)) == f"--{key.replace('_', '-')}"), key)
         return f"there is no keyword {key!r}{did_you_mean(renamed, hints)}"
     if value is None:
         return ""
-    if not _fits(value, hints[key]):
-        return f"{key}: needs {_describe(hints[key])}, not {value!r:.100}"
+    hint, least, most, _ = hints[key]
+    if not _fits(value, hint):
+        return f"{key}: needs {_describe(hint)}, not {value!r:.100}"
     if (isinstance(value, str) and not value.strip()) or (key in ("hosts", "kinds") and not value):
         return f"{key}: it is empty; leave it out, or give None"
-    if key in _RANGES and not _RANGES[key][0] <= value <= _RANGES[key][1]:
-        return f"{key}: from {_RANGES[key][0]:.10g} to {_RANGES[key][1]:.10g}, not {value!r:.100}"
+    if least is not None and not least <= value <= most:
+        return f"{key}: from {least:.10g} to {most:.10g}, not {value!r:.100}"
     return ""
 
 

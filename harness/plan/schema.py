@@ -21,116 +21,25 @@ names it.  A key that ends in `_s` takes seconds, or a length of time such as "1
     limit_s = "1m"
 
 A run writes its complete plan into its folder, so `onethrone run --plan RUN/plan.toml` is the same run once more.
-`harness.plan.file` reads the file, `harness.plan.checks` refuses what cannot run.
+`harness.plan.options` has most of the tables, `harness.plan.file` reads the file, and `harness.plan.checks` refuses
+what cannot run.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Any
 
 import msgspec
-from msgspec import Meta
 
-from onethrone.checker import synonyms
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
+from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.schedule import SEED_MAX
-
-DAY_S = 86_400.0
-WEEK_S = 7 * DAY_S
-MAX_WORKERS = 16
-MAX_RATE_PER_S = 1000.0
-
-NO_WORKLOAD, DEFAULT_WORKLOAD = "none", "default"
-"""The values of `[workload] client` that name no class: no clients at all, and the system's."""
-
-UpToADay = Annotated[float, Meta(gt=0, le=DAY_S)]
-Seed = Annotated[int, Meta(ge=0, le=SEED_MAX)]
-
-
-class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who takes part.  How the servers are configured is the system's own table."""
-
-    observers: tuple[str, ...] = ()
-    """Hosts whose servers take part without a vote."""
-    groups: tuple[tuple[str, ...], ...] = ()
-    """Hierarchical quorums: each group's hosts; empty is majority quorums."""
-    weights: dict[str, Annotated[int, Meta(ge=0)]] = msgspec.field(default_factory=dict)
-    bug: str = ""
-    """A planted bug, for tests of the harness itself; empty is the correct server."""
-
-    def __post_init__(self) -> None:
-        msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
-
-
-class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How long things may take, in seconds."""
-
-    limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """The limit from the first established leader to the end of full recovery.  None: the system's default."""
-    start_s: UpToADay = 60.0
-    """For the hosts, injectors and servers to be up."""
-    collect_s: UpToADay = 60.0
-    """For final reads, stopping, and fetching what the hosts hold."""
-
-
-class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What goes wrong."""
-
-    RENAMED: ClassVar = {"lease_s": "heal_after_s"}
-
-    kinds: tuple[str, ...] = ()
-    """The kinds of fault to draw from; empty is every usual kind that the hosts can do."""
-    heal_after_s: UpToADay = 30.0
-    """How long a host keeps its faults without contact with the controller."""
-    schedule: str = ""
-    """A schedule to run as it is, instead of one drawn from the seed."""
-    repeat: Literal["conditions", "times"] = "conditions"
-    """How to run a schedule that has conditions: by those, or by the times that its run recorded."""
-    triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
-    """The probability that a fault of one server waits for an event, such as "elected", instead of a time."""
-    max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
-    """Maximum number of servers that are broken, or have not rejoined.  None: whatever the schedule wants."""
-    never: tuple[str, ...] = ()
-    """Hosts on which no fault does anything."""
-    settle_s: UpToADay | None = None
-    """Before each fault and each phase, wait until every server follows one leader, at most this long.  The rest of
-    the schedule is delayed by as much.  None: no waiting."""
-
-
-class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What clients do."""
-
-    workers: Annotated[int, Meta(gt=0, le=MAX_WORKERS)] = 3
-    rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] = 10.0
-    """Operations a second, of all workers together."""
-    deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
-    """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
-    client: str | None = None
-    """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
-
-    @property
-    def custom_client(self) -> str:
-        """The reference of your class; empty if there is none."""
-        return "" if self.client in (NO_WORKLOAD, DEFAULT_WORKLOAD) else self.client or ""
-
-    @property
-    def is_default(self) -> bool:
-        """Whether the system's own clients run."""
-        return self.client != NO_WORKLOAD and not self.custom_client
-
-
-class BoundsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Bounds in seconds that replace those that the system claims; 0 is the system's."""
-
-    convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
-    stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -155,10 +64,16 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def replace(self, **changes: Any) -> Plan:
         return msgspec.structs.replace(self, **changes)
 
-    def limited(self, max_down: int | None, never: tuple[str, ...]) -> Plan:
+    def with_key(self, key: str, value: object) -> Plan:
+        """The plan with another value for a key such as "seed" or "nemesis.kinds"."""
+        table, _, name = key.rpartition(".")
+        changes = {table: msgspec.structs.replace(getattr(self, table), **{name: value})} if table else {name: value}
+        return self.replace(**changes)
+
+    def limited(self, limits: Limits) -> Plan:
         """The plan with these limits on top of its own: it can only become stricter."""
-        both = Limits(self.nemesis.max_down, self.nemesis.never).combined(Limits(max_down, never))
-        return self.replace(nemesis=msgspec.structs.replace(self.nemesis, max_down=both.max_down, never=both.never))
+        both = Limits(self.nemesis.max_down, self.nemesis.never).combined(limits)
+        return self.with_key("nemesis.max_down", both.max_down).with_key("nemesis.never", both.never)
 
     def to_toml(self) -> str:
         return toml_document.dumps(self)

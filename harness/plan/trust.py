@@ -28,6 +28,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.embedding import notify
 from onethrone.harness.hosts import STATE_DIRECTORY
+from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
@@ -38,7 +39,6 @@ from onethrone.harness.systems.toml_system import programs, sources
 OPTION = Option("trust", True)
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
 
-_ANY = r"(?s:.*)"
 _HOST = r"\w[\w.@-]*"
 _PROVISIONED = r"(?:lab|containers|vms):\d+"
 _RELEASE = r"\d[\w.]*"
@@ -59,12 +59,10 @@ _DATA = {
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
-    **dict.fromkeys(("name", "length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
-    **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
-    **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
-    "hosts.unsupported_faults": _ANY,
-    **dict.fromkeys(("promises", "workload.client"), r"[\w.-]+"),
-    **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.repeat", "nemesis.never"), _ANY),
+    **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
+    **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
+    **dict.fromkeys(("ensemble.observers", "ensemble.groups", "nemesis.never", "simulator.search"), ANY_TEXT),
+    **{option.flag.key: option.flag.data for option in OPTIONS.values() if option.flag.data},
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
 

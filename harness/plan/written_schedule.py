@@ -37,6 +37,7 @@ import msgspec
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.common import durations, files, toml
 from onethrone.harness.common.toml import Document, Problem
+from onethrone.harness.plan.options import ScheduleData
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
@@ -47,7 +48,6 @@ FILE_NAME = "written-schedule.json"
 GUESS_NAME = "schedule.toml"
 """The schedule in an imported folder.  That of a run is `schedule.json`."""
 
-ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 STEP_S = 1.0
 PROBLEMS_MAX = 50

@@ -32,7 +32,7 @@ from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.story import tell
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.nemesis import SEED_MAX
 
 _STARVED = {"starved", "clock-error", "slow-boot"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}

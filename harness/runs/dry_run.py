@@ -16,7 +16,8 @@ from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, events_of, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_of
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected

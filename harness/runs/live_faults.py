@@ -17,11 +17,11 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.nemesis import storm, target_lists
+from onethrone.nemesis import SEED_MAX, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
-from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MIN, Schedule
+from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, TARGETS
 
 UNANNOUNCED = "it has to be prepared before the servers start"

@@ -6,7 +6,8 @@
 
 The rules:
 
-1.  Options override a plan: the one that is given, or else that of the schedule's run.  Limits can only be tightened.
+1.  Options (`harness.plan.options`) override a plan: the one that is given, or else that of the schedule's run.
+    Limits can only be tightened.
 2.  Trust and consent are the same for every caller, and nobody is prompted.
 3.  Errors and notices hold options as fields (`harness.Option`).  Each caller spells them in its own way.
 """
@@ -20,17 +21,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from os import PathLike
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypedDict
+from typing import Any, NamedTuple
 
 import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, provenance
-from onethrone.harness.common.toml import Table
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
-from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import (
     candidate_options,
     checks,
@@ -44,92 +43,17 @@ from onethrone.harness.plan import (
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import on_hosts
+from onethrone.harness.plan.options import OPTIONS, Options, StrPath
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.plan.written_schedule import ScheduleData
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
 from onethrone.harness.systems.lease.file import default_hosts
-from onethrone.harness.systems.lease.from_options import CandidateOptions
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.limits import Limits
 
 LAB_SIZE = 3
 """Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
-
-StrPath = str | PathLike[str]
-
-
-class RunOptions(TypedDict, total=False):
-    """`Options` without `system`, which `run` and `Cluster` take as their first parameter."""
-
-    settings: Mapping[str, Any] | Sequence[str]
-    hosts: str | Sequence[str]
-    seed: int
-    time_limit_s: float
-    kinds: str | Sequence[str]
-    schedule: StrPath | ScheduleData
-    repeat: Literal["conditions", "times"]
-    plan: StrPath
-    promises: Sequence[str | Callable[..., Any]]
-    workload: str | type[Any] | None
-    max_down: int
-    never: Sequence[str]
-    bug: str
-    store: StrPath
-    candidate: str
-    lease_time_s: float
-    stores: int
-    pypi: Sequence[str]
-    upload: Sequence[StrPath]
-    probe: str
-    results: StrPath
-    name: str
-    keep: bool
-    ssh_config: StrPath
-    ssh: SshTransport
-    yes_i_own_these_hosts: bool
-    allow_host_clock: bool
-    trust: bool
-    heal_after_s: float
-
-
-class Options(RunOptions, total=False):
-    """The keywords of `run`, `Cluster` and the pytest marker.  Each means what its flag of `onethrone run` means.
-
-    Attributes:
-        system: A name such as "etcd" or "etcd@3.5.9", a TOML file, or a plug-in as "MODULE:CLASS".  Default: our own.
-        settings: The system's settings, as in `{"tick_ms": 500}` (`--set`).
-        hosts: "lab:5", "containers:3", or the names of hosts that exist.  Default: a lab of the size that is needed.
-        seed: Decides the faults that are drawn, and whom they hit.  Default: a new one.
-        time_limit_s: How long to inject drawn faults and recover.  Default: the system's, usually 60.
-        kinds: The kinds of fault to inject.  Default: the usual ones.
-        schedule: A schedule file, a run's folder or pack, or data: a list of faults, or a whole schedule as a dict.
-        repeat: "times" repeats a run's schedule by the times that it took.  Default: "conditions".
-        plan: A plan file, which the other keywords override.
-        promises: Custom promises, to be judged beside ours: functions, "FILE.py:NAME", or installed names.
-        workload: A subclass of `Client` to run in place of the system's usual clients.  None runs no clients.
-        max_down: Start no fault that would leave more servers down than this.
-        never: Hosts that no fault may hit.
-        bug: A bug to plant in our own server; "none" leaves out that of the plan.
-        store: The store in which `candidate` keeps its lease.
-        candidate: The command of a program that competes for a lease, and prints ACT while it leads.
-        lease_time_s: How long the candidate's lease lasts.  Default: the store's usual.
-        stores: The number of hosts for the store.  Default: 1.
-        pypi: Python packages for the candidate, each NAME or NAME==VERSION.
-        upload: More files and folders for the candidate's working directory.
-        probe: For a candidate that cannot print ACT, a command that exits with 0 on a host that acts.
-        results: The folder that holds all runs.  Default: "results".
-        name: The name of the run's folder in it.  Default: the system's name.
-        keep: Leave the hosts up after the run.
-        ssh_config: The OpenSSH config for hosts that exist.  Default: your own.
-        ssh: "openssh" connects with the system's `ssh`.  Default: "paramiko".
-        yes_i_own_these_hosts: Allow faults on hosts that Onethrone did not create.
-        allow_host_clock: Allow the fault host-clock, which sets the hosts' own clocks.
-        trust: Use the code, commands and SSH configuration of a run that you did not make here.
-        heal_after_s: How long a host keeps its faults after it loses contact with the controller (`--heal-after`).
-    """
-
-    system: StrPath
 
 
 def plan_of(
@@ -145,7 +69,7 @@ def plan_of(
     Raises:
         UsageError: The options are wrong, or lack trust or consent.
     """
-    system, notices = _system(options, resources)
+    system, notices = candidate_options.system_for(options, resources)
     source = _Source.of(options, system)
     changes = _changes(options.get("settings") or ())
     hosts = source.hosts
@@ -153,9 +77,8 @@ def plan_of(
         hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
     trusted = source.trust._replace(granted=source.trust.granted or dry_run)
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
-    plan = _overridden(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
+    plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_custom_code(plan, options)
     plan = _checked(with_settings(plan, changes), source.plan or "")
     unloaded: list[Text] = []
     if not dry_run:
@@ -163,8 +86,34 @@ def plan_of(
             plan, substitution = guessed_release.available(plan, source.plan_file)
             notices += substitution
         unloaded = list(_load_custom_code(plan, source.plan))
-        plan = plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
+        plan = with_consent(plan, options)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
+
+
+def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
+    """The plan with the keys that the options replace, and with their limits on top of its own.  Raises UsageError."""
+    for keyword, value in _with_keys(options).items():
+        plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+    return plan.limited(limits_of(options))
+
+
+def limits_of(options: Options) -> Limits:
+    """What the options let faults hit."""
+    return Limits(options.get("max_down"), tuple(options.get("never") or ()))
+
+
+def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
+    """The plan of a written schedule, with the limits of the options.  Raises UsageError if it exceeds them."""
+    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+
+    plan = checks.check(plan.limited(limits_of(options)), "")
+    run_schedule.load_schedule(plan)
+    return plan
+
+
+def with_consent(plan: plans.Plan, options: Options) -> plans.Plan:
+    """The plan with faults allowed on its hosts.  Raises UsageError unless it or the options say that they are."""
+    return plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
 
 
 def results_of(options: Options) -> Path:
@@ -195,13 +144,9 @@ class _Source(NamedTuple):
 
     @classmethod
     def of(cls, options: Options, system: str) -> _Source:
-        given, names = options.get("schedule"), options.get("hosts") or ""
+        given = options.get("schedule")
         schedule = run_path(Path(given)) if isinstance(given, str | PathLike) else None
-        hosts = names if isinstance(names, str) else ",".join(names)
-        trusted = trust_from_options(bool(options.get("trust")), hosts, _path(options.get("ssh_config")), system)
-        replaced = ["promises"] * (options.get("promises") is not None) + ["workload.client"] * ("workload" in options)
-        trusted = trusted._replace(replaced=(*trusted.replaced, *replaced))
-        return cls(_path(options.get("plan")), schedule, hosts, trusted)
+        return cls(_path(options.get("plan")), schedule, _hosts(options), trust_of(options | {"system": system}))
 
     @property
     def plan_file(self) -> Path | None:
@@ -226,21 +171,9 @@ def _text(path: StrPath | None) -> str:
     return "" if path is None else os.fspath(path)
 
 
-def _system(options: Options, resources: ExitStack) -> tuple[str, list[Text]]:
-    """The system as `--system` takes it, or "" if none is given; and notices."""
-    candidates = CandidateOptions(
-        _text(options.get("store")),
-        options.get("candidate") or "",
-        options.get("lease_time_s"),
-        options.get("stores"),
-        tuple(options.get("pypi") or ()),
-        tuple(map(_text, options.get("upload") or ())),
-        options.get("probe") or "",
-    )
-    named = _text(options.get("system"))
-    return (
-        (named, []) if candidates == CandidateOptions() else candidate_options.system_for(candidates, named, resources)
-    )
+def _hosts(options: Options) -> str:
+    names = options.get("hosts") or ""
+    return names if isinstance(names, str) else ",".join(names)
 
 
 def _changes(settings: Mapping[str, Any] | Sequence[str]) -> list[str]:
@@ -273,33 +206,55 @@ def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack
     return written_schedule.as_file(data, len(plans.host_names(plan)), options.get("seed") or plan.seed, resources)
 
 
-def _overridden(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
-    seed, bug = options.get("seed"), options.get("bug")
-    if seed is None and options.get("plan") is None and schedule is None:
-        seed = random.SystemRandom().randint(0, SEED_MAX)
-    return _override(
-        plan,
-        name=_name(options.get("name")),
-        seed=seed,
-        hosts=_override(
-            plan.hosts,
-            ssh_config=_ssh_config(_path(options.get("ssh_config"))),
-            ssh=options.get("ssh"),
-            allow_host_clock=options.get("allow_host_clock") or None,
-        ),
-        time=_override(plan.time, limit_s=options.get("time_limit_s")),
-        nemesis=_nemesis(plan.nemesis, schedule, options),
-        ensemble=_override(plan.ensemble, bug="" if bug == "none" else bug),
-    ).limited(options.get("max_down"), tuple(options.get("never") or ()))
+def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
+    """The plan with the options, and with what follows from having a schedule or none."""
+    if options.get("plan") is None and schedule is None:
+        plan = plan.replace(seed=random.SystemRandom().randint(0, SEED_MAX))
+    if schedule or plan.nemesis.schedule:
+        plan = plan.with_key("nemesis.kinds", ())  # a plan's own kinds are only for drawing
+    elif options.get("repeat"):
+        raise UsageError(
+            "there is no schedule to repeat",
+            where=Option("repeat"),
+            remedy=Message("Give a run with ", Option("schedule"), "."),
+        )
+    return overridden(plan, options | {"schedule": schedule} if schedule else options)
 
 
-def _with_custom_code(plan: plans.Plan, options: Options) -> plans.Plan:
-    if (promises := options.get("promises")) is not None:
-        plan = plan.replace(promises=custom.promise_references(promises) or None)
-    if "workload" in options:
-        client = custom.workload_reference(options["workload"])
-        plan = plan.replace(workload=msgspec.structs.replace(plan.workload, client=client))
-    return plan
+def _with_keys(options: Options) -> dict[str, Any]:
+    """The options that replace a key of the plan.  None means "not given", except for `workload`: no clients."""
+    return {
+        keyword: value
+        for keyword, value in options.items()
+        if OPTIONS[keyword].flag.key and value is not False and (value is not None or keyword == "workload")
+    }
+
+
+def _as_in_plan(value: object) -> object:
+    return tuple(value) if isinstance(value, list) else os.fspath(value) if isinstance(value, PathLike) else value
+
+
+def _ssh_config(path: StrPath) -> str:
+    if not os.path.isfile(path):
+        raise UsageError(Message(Option("ssh_config"), f" {path}: there is no such file (or it is a folder)"))
+    return os.path.realpath(path)
+
+
+def _name(name: str) -> str:
+    folders.check_name(name)
+    return name
+
+
+_AS_IN_PLAN: dict[str, Callable[[Any], object]] = {
+    "name": _name,
+    "ssh_config": _ssh_config,
+    "schedule": lambda path: str(schedule_file(Path(path)).resolve()),
+    "kinds": lambda kinds: tuple(kind.strip() for kind in (kinds.split(",") if isinstance(kinds, str) else kinds)),
+    "bug": lambda bug: "" if bug == "none" else bug,
+    "promises": lambda promises: custom.promise_references(promises) or None,
+    "workload": custom.workload_reference,
+}
+"""By keyword, how a value becomes that of the plan, for those that are not stored as they are."""
 
 
 def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text]:
@@ -323,34 +278,6 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
             )
 
 
-def _override(table: Table, **options: object) -> Table:
-    """The table with the values of those options that were given."""
-    return msgspec.structs.replace(table, **{key: value for key, value in options.items() if value is not None})
-
-
-def _ssh_config(path: Path | None) -> str | None:
-    if path and not path.is_file():
-        raise UsageError(Message(Option("ssh_config"), f" {path}: there is no such file (or it is a folder)"))
-    return str(path.resolve()) if path else None
-
-
-def _nemesis(table: plans.NemesisPlan, schedule: Path | None, options: Options) -> plans.NemesisPlan:
-    repeat, kinds, heal_after_s = options.get("repeat"), options.get("kinds"), options.get("heal_after_s")
-    table = _override(table, schedule=schedule and str(schedule_file(schedule).resolve()), heal_after_s=heal_after_s)
-    if repeat is not None and not table.schedule:
-        raise UsageError(
-            "there is no schedule to repeat",
-            where=Option("repeat"),
-            remedy=Message("Give a run with ", Option("schedule"), "."),
-        )
-    table = _override(table, repeat=repeat)
-    if kinds is not None:
-        return _override(
-            table, kinds=tuple(kind.strip() for kind in (kinds.split(",") if isinstance(kinds, str) else kinds))
-        )
-    return _override(table, kinds=()) if table.schedule else table  # a plan's own kinds are only for drawing
-
-
 def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     """What the user may not expect of this run."""
     from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
@@ -363,20 +290,20 @@ def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     yield from (f"warning: {weakness}" for weakness in run_schedule.weaknesses(plan))
 
 
-def trust_from_options(
-    trusted: bool, hosts: str | None, ssh_config: Path | None, system: str | None = None
-) -> trust.Trust:
+def trust_of(options: Options) -> trust.Trust:
     """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
-    replaced = ["hosts.ssh_config"] if ssh_config or hosts else []
+    hosts, system = _hosts(options), _text(options.get("system"))
+    replaced = [OPTIONS[keyword].flag.key for keyword in _with_keys(options)]
     if hosts:
         replaced += [
+            "hosts.ssh_config",
             "hosts.make",
             "hosts.names",
             *(["hosts.power_command"] if provisioners.parse(hosts).provisioned else []),
         ]
     if system and system_option.ensembles(system)[0].default:
         replaced += ["system", "hosts.systems"]
-    return trust.Trust(trusted, tuple(replaced))
+    return trust.Trust(bool(options.get("trust")), tuple(replaced))
 
 
 def source_plan(
@@ -423,16 +350,6 @@ def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
     system = plans.system_of(checks.check(plan, where))
     time = msgspec.structs.replace(plan.time, limit_s=plans.time_limit_s(plan, system))
     return checks.check(plan.replace(name=plan.name or system.profile().name, time=time), where)
-
-
-def _name(name: str | None) -> str | None:
-    if name == "":  # an unset variable of a shell
-        raise UsageError(
-            "it is empty", where=Option("name"), remedy=Message("Give a name, or leave ", Option("name"), " out.")
-        )
-    if name is not None:
-        folders.check_name(name)
-    return name
 
 
 def schedule_file(path: Path) -> Path:

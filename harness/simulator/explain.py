@@ -32,7 +32,8 @@ from onethrone.harness.results.explanation_file import PASSING, Explanation, Fir
 from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import make_pool
-from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
 STEPS_MAX = 100_000

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
+from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
+from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, SimulatedRun

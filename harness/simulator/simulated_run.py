@@ -16,7 +16,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MAX, SERVERS_MIN, Schedule
+from onethrone.nemesis import SEED_MAX
+from onethrone.nemesis.schedule import SERVERS_MAX, SERVERS_MIN, Schedule
 
 DURATION_S = 60.0
 NAME = "simulated"

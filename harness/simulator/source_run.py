@@ -166,7 +166,7 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
     if system != registry.DEFAULT:
         raise _not_simulated(path.parent, system)
     unsimulated = {
-        "[bounds]": plan.bounds != plans.BoundsPlan(),
+        "[bounds]": plan.bounds != plans.Plan().bounds,
         "max_down": plan.nemesis.max_down,
         "never": plan.nemesis.never,
         "settle_s": plan.nemesis.settle_s,

@@ -5,19 +5,25 @@ from __future__ import annotations
 import pickle
 import shutil
 from contextlib import ExitStack
+from operator import attrgetter
 from pathlib import Path
-from typing import Any, cast, get_type_hints
+from typing import Annotated, Any, cast
 
+import click
 import pytest
+from click.testing import CliRunner
+from msgspec import Meta
 
 import onethrone.api
 from onethrone.errors import UsageError
 from onethrone.harness import Message, Option, as_flag
 from onethrone.harness.cli import run as command
+from onethrone.harness.cli.options import flags
 from onethrone.harness.plan import keywords
 from onethrone.harness.plan.file import save
+from onethrone.harness.plan.options import OPTIONS, Flag, Options, declarations
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.options import Options, plan_of
+from onethrone.harness.runs.options import plan_of
 from tests.support.paths import SCHEDULES
 
 KILL = {"kind": "kill", "targets": "leader"}
@@ -34,12 +40,31 @@ def plan(**options: Any) -> Plan:
         return plan_of(cast(Options, options), resources)[0]
 
 
-def test_every_flag_of_a_run_has_a_documented_keyword() -> None:
+def test_every_flag_of_a_run_is_a_keyword() -> None:
     flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
-    flags -= {"--dry-run", "--json", "--quiet", "--junit", "--summary"}
-    names = get_type_hints(Options)
-    assert {str(Option(name)) for name in names} == flags
-    assert [name for name in names if f" {name}: " not in (Options.__doc__ or "")] == []
+    assert {str(Option(name)) for name in OPTIONS} == flags - {"--dry-run", "--json", "--quiet", "--junit", "--summary"}
+
+
+def test_an_option_needs_nothing_but_its_declaration(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in CONTRIBUTING.md: the flag, its range, the keyword and the plan's key all follow from one annotation."""
+    hint = Annotated[float, Meta(ge=0, le=1), Flag("Trigger this share of the faults.", key="nemesis.triggers")]
+    monkeypatch.setitem(Options.__annotations__, "triggers", hint)
+    monkeypatch.setitem(OPTIONS, "triggers", declarations(Options)["triggers"])
+
+    @click.command()
+    @flags("triggers")
+    def echo(options: Options) -> None:
+        click.echo(plan(**options).nemesis.triggers)
+
+    assert CliRunner().invoke(echo, ["--triggers", "0.25"]).output == "0.25\n"
+    assert [CliRunner().invoke(echo, ["--triggers", wrong]).exit_code for wrong in ("2", "nan")] == [2, 2]
+    with pytest.raises(UsageError, match="triggers: from 0 to 1, not 2"):
+        plan(triggers=2)
+
+
+@pytest.mark.parametrize("key", [option.flag.key for option in OPTIONS.values() if option.flag.key])
+def test_the_key_of_an_option_is_one_of_the_plan(key: str) -> None:
+    assert Plan().with_key(key, attrgetter(key)(Plan())) == Plan()
 
 
 @pytest.mark.parametrize(

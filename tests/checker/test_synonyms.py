@@ -15,7 +15,7 @@ from onethrone import systems, testing
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.plan import Canary
 from onethrone.harness.cli.commands import onethrone as command_line
-from onethrone.harness.plan.schema import EnsemblePlan
+from onethrone.harness.plan.options import EnsemblePlan
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule

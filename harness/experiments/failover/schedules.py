@@ -22,7 +22,8 @@ import msgspec
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
-from onethrone.harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import over_limits, run_op_value
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES

@@ -23,7 +23,8 @@ from onethrone.harness.common.files import temporary_folder
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover.rounds import Round
 from onethrone.harness.experiments.system_check.findings import Finding, Level
-from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.harness.runs.run_schedule import draw, run_op_value
 from onethrone.harness.systems.interface import Profile, System

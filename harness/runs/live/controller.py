@@ -25,6 +25,7 @@ from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import LOG, Progress
 from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
@@ -32,7 +33,7 @@ from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
 from onethrone.harness.runs.live.session import Session
 from onethrone.harness.runs.live_nemesis import LiveNemesis
-from onethrone.harness.runs.options import Options, plan_of, results_of
+from onethrone.harness.runs.options import plan_of, results_of
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.workloads.registers import Workload
 

@@ -28,9 +28,10 @@ from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, simulated_kinds
+from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.faults import KINDS, Fault, When
 from onethrone.nemesis.kinds.interface import FaultTemplate, log_uniform
-from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER
 
 FAULTS_MAX = 8

@@ -29,7 +29,7 @@ from onethrone.harness.simulator.guided.trace import Trace
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import run_value
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.nemesis.schedule import SEED_MAX
+from onethrone.nemesis import SEED_MAX
 
 RUNS = 2_000
 DRAWN_FIRST, DRAWN_EVERY = 10, 5

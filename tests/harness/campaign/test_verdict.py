@@ -20,7 +20,7 @@ from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, HostsSectio
 from onethrone.harness.campaign.report import write as write_report
 from onethrone.harness.campaign.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
-from onethrone.harness.plan.schema import EnsemblePlan
+from onethrone.harness.plan.options import EnsemblePlan
 from tests.support.campaign_folders import make_job
 from tests.support.outputs import VALID, assert_pages_show, command
 

@@ -16,7 +16,8 @@ from onethrone.harness import HostError, Message, Option, UsageError, as_keyword
 from onethrone.harness.cli import run
 from onethrone.harness.cli.commands import main, onethrone
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
+from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
 from onethrone.harness.runs import run_schedule

@@ -12,7 +12,8 @@ from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.experiments.preflight import LEASE_STEPS, PreparedRun, answer, prepare, read_costs, table
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
 from onethrone.harness.runs import run_schedule
 from onethrone.nemesis.schedule import parse
 

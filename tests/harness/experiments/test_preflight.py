@@ -12,7 +12,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.experiments.failover.rounds import Outcome, Round
 from onethrone.harness.experiments.preflight import COLD_START, SERVER_STEPS, FaultCost, answer, cost_of, prepare, table
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules

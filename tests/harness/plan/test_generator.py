@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, system_of
+from onethrone.harness.plan.options import BoundsPlan, NemesisPlan, TimePlan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed

@@ -16,6 +16,7 @@ from onethrone.harness.common.toml import Problem, line_of
 from onethrone.harness.plan import checks
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
+from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan
 from onethrone.harness.systems.zookeeper.release import ReleaseSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
@@ -34,7 +35,7 @@ def test_a_plan_written_out_and_read_again_is_the_same_plan(tmp_path: Path) -> N
         seed=41,
         hosts=plans.HostsPlan(simulated=5),
         system_settings=ZooKeeperSettings(tick_ms=300),
-        ensemble=plans.EnsemblePlan(observers=("n5",), weights={"n1": 2}, groups=(("n1", "n2"), ("n3", "n4"))),
+        ensemble=EnsemblePlan(observers=("n5",), weights={"n1": 2}, groups=(("n1", "n2"), ("n3", "n4"))),
     )
     assert load(write(tmp_path, plan.to_toml())) == plan
 
@@ -129,7 +130,7 @@ def test_a_plan_that_cannot_be_run_is_refused_with_the_reason(tmp_path: Path, te
 
 def test_a_simulated_run_may_draw_kinds_that_spoil_each_other_on_hosts() -> None:
     kinds = ("power-cut", "disk-full", "clock", "host-clock")
-    assert checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=plans.NemesisPlan(kinds=kinds))) == []
+    assert checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=NemesisPlan(kinds=kinds))) == []
 
 
 def test_a_plan_that_is_not_there_is_a_clear_error(tmp_path: Path) -> None:

@@ -16,7 +16,8 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.report import incident_page
 from onethrone.harness.report.build import build
 from onethrone.harness.report.changes import incident, incident_file

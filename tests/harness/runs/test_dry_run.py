@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule

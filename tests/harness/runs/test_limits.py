@@ -15,7 +15,8 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule

@@ -16,7 +16,8 @@ from onethrone.checker.history import read
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
-from onethrone.harness.plan.schema import NemesisPlan, ensemble_of, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.live_faults import LiveFaults

@@ -11,7 +11,8 @@ import pytest
 
 import onethrone
 from onethrone.errors import UsageError
-from onethrone.harness.plan.schema import HostsPlan, NemesisPlan, Plan, ensemble_of, system_of
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs import releases, run_schedule
 from onethrone.nemesis.faults import BACKENDS, Fault
 from onethrone.nemesis.schedule import Schedule

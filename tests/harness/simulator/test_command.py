@@ -17,7 +17,8 @@ import msgspec
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
+from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan
+from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs.options import source_plan
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import SECOND
