@@ -136,7 +136,8 @@ def test_candidates_that_all_act_from_the_start_are_invalid_and_builds_are_sent(
         ("echo no config; exit 3", 600, ["each one ended 3 times", "exit code 3", "| no config"]),
         ("true; nowhere", 600, ["cannot be run", "nowhere: not found"]),
         ("sleep 1000", 3, ["no candidate acted within 3 s", "printed nothing"]),
-        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'INFO ACT')}", 600, ["resemble ACT", "| INFO ACT"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'INFO ACT')}", 600, ["does not stand alone"]),
+        (f"[ {{index}} = 0 ] || sleep 1000; {ACTS.replace('ACT', 'acting')}", 600, ["resemble ACT", "| acting"]),
         ("while :; do yes ACT | head -1000; sleep 1; done", 600, ["buffered"]),
     ],
 )
