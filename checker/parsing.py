@@ -249,7 +249,7 @@ def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
 def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
-    run.unjudged = [*catalog.current_names(run.unjudged)]
+    run.unjudged = [*catalog.current_names(run.unjudged, run.promises)]
     promises = catalog.promises_of(run.election)
     for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
         for name in names:

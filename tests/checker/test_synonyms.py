@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 import onethrone
 from onethrone import systems, testing
+from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.plan import Canary
 from onethrone.harness.cli.commands import onethrone as command_line
@@ -61,6 +62,13 @@ def test_a_promise_in_a_history(tmp_path: Path) -> None:
     assert [
         result.judged for result in check(story.write(tmp_path / "history.jsonl")).results if result.name == "epochs"
     ] == [False]
+
+
+def test_a_custom_promise_called_terms_does_not_disclaim_ours(tmp_path: Path) -> None:
+    story = good()
+    story.entries[0][2].value.update(unjudged=["terms"], promises={"terms": "mine.py:terms"})
+    with pytest.raises(HistoryError, match="unjudged: 'terms' is not a promise"):
+        check(story.write(tmp_path / "history.jsonl"))
 
 
 def test_the_python_api() -> None:
