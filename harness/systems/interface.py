@@ -132,7 +132,7 @@ class Ensemble:
 class PromiseClaim:
     """What a system claims about one promise.  A promise that a profile does not mention is claimed to hold always.
 
-    The exception is `linearizable-reads`, which is judged only if the profile claims it.
+    The exceptions are opt-in promises such as `linearizable-reads`, which are judged only if the profile claims them.
 
     Attributes:
         promise: The name of the promise, such as `unique-leader` (docs/history.md).
