@@ -40,7 +40,16 @@ class FiniteRange(click.FloatRange):
         return number
 
 
-class RunPath(click.Path):
+class NamedPath(click.Path):
+    """A path that is not empty.  `Path` would take an unset variable of a shell for the current folder."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if value == "":
+            self.fail("it is empty", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+class RunPath(NamedPath):
     """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
 
     A campaign's folder is refused, unless the command takes those too (`or_campaign`).  So are imported logs, if
@@ -134,9 +143,9 @@ _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "system": {"shell_complete": complete_system},
     "store": {"shell_complete": _complete_store},
     "schedule": {"type": RunPath()},
-    "plan": {"type": click.Path(path_type=Path)},
-    "ssh_config": {"type": click.Path(resolve_path=True, path_type=Path)},
-    "results": {"type": click.Path(path_type=Path), "default": Path("results")},
+    "plan": {"type": NamedPath(path_type=Path)},
+    "ssh_config": {"type": NamedPath(resolve_path=True, path_type=Path)},
+    "results": {"type": NamedPath(path_type=Path), "default": Path("results")},
     "trust": {"allow_from_autoenv": False},
 }
 """By keyword, what click needs beyond an option's declaration."""

@@ -38,6 +38,8 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     ("argv", "expected"),
     [
         (("--name", ""), "--name: it is empty"),
+        (("--results", ""), "it is empty"),
+        (("--kinds", " "), "--kinds: it is empty"),
         (("--lease", "30s"), "--lease is called --heal-after since 0.3"),
         (
             ("--time-limit", "15"),
