@@ -18,6 +18,7 @@ from onethrone.harness.cli.options import (
 )
 from onethrone.harness.common import exit_codes
 from onethrone.harness.plan import candidate_options
+from onethrone.harness.plan.file import read
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import system_of
@@ -55,6 +56,8 @@ def preflight(options: Options, cold_start: bool | None, results: Path, as_json:
     resources = click.get_current_context().with_resource(ExitStack())
     options = with_system(options) | ({} if "plan" in options else {"seed": 0})  # the same faults each time
     plan, notes = plan_of(options, resources, default_lab=False)
+    if "plan" in options:  # a run with a schedule drops the plan's kinds, but here they rule out steps
+        plan = plan.with_key("nemesis.kinds", read(Path(options["plan"])).nemesis.kinds)
     plan = plan.replace(name=system_of(plan).profile().name)
     cold = host_spec(plan.hosts).provisioned if cold_start is None else cold_start
     prepared = experiment.prepare(plan, cold_start=cold)

@@ -9,6 +9,7 @@ import pytest
 
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
+from onethrone.harness.cli.commands import main
 from onethrone.harness.experiments.failover.rounds import Outcome, Round
 from onethrone.harness.experiments.preflight import COLD_START, SERVER_STEPS, FaultCost, answer, cost_of, prepare, table
 from onethrone.harness.plan.hosts import HostsPlan
@@ -17,7 +18,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
-from tests.support.paths import HISTORIES
+from tests.support.paths import HISTORIES, SCHEDULES
 
 PLAN = Plan(name="p", hosts=HostsPlan(simulated=3))
 
@@ -114,6 +115,14 @@ def test_a_fault_that_never_came_makes_the_answer_unknown() -> None:
     result = answer(prepare(PLAN, cold_start=True), verdict("good-run"), costs()[1:])
     assert (result.valid, result.summary) == ("unknown", "Unknown: kill the leader: the run ended before it")
     assert msgspec.json.decode(msgspec.json.encode(result))["faults"][0]["outcome"] == "unknown"
+
+
+def test_the_kinds_of_a_plan_hold_even_if_it_has_a_schedule(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    plan = tmp_path / "plan.toml"
+    plan.write_text(f"[nemesis]\nschedule = '{SCHEDULES / 'hold.json'}'\nkinds = ['hold']\n")
+    with pytest.raises(SystemExit):
+        main(["preflight", "--plan", str(plan), "--hosts", "lab:3", "--results", "/dev/null/results"])
+    assert "not among the plan's kinds" in capsys.readouterr().err
 
 
 def test_what_the_plan_forbids_is_left_out_with_the_reason() -> None:
