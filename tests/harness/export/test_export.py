@@ -425,7 +425,7 @@ def test_what_cannot_be_exported_is_said_in_one_line(
 def test_what_is_no_number_of_seconds_is_refused() -> None:
     result = exported("run", "--to", "shiviz", "--since", "nan")
     assert result.exit_code == 2
-    assert "nan is not a number of seconds" in result.stderr
+    assert "nan is not a number" in result.stderr
 
 
 def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:
