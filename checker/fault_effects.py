@@ -126,6 +126,11 @@ class Effects:
         row = (1 << n) - 1 << self.position[host] * n
         return sum(self.on_host(kind, host) for kind in ON_HOSTS) | sum(row << self.first[kind] for kind in ON_LINKS)
 
+    def between(self, kind: str, hosts: int) -> int:
+        """Returns the effects of one of `ON_LINKS` on all links within a set of hosts."""
+        n = len(self.hosts)
+        return sum(hosts << position * n for position in range(n) if hosts >> position & 1) << self.first[kind]
+
     def of_kind(self, kind: str, effects: int) -> int:
         """Returns the effects of one kind, shifted to the lowest bits.  For a kind on hosts that is a set of hosts."""
         width = len(self.hosts) ** (2 if kind in ON_LINKS else 1)

@@ -1,5 +1,10 @@
 """Finds the healthy majority, which must have a leader (docs/judging.md, "The healthy majority").
 
+A quorum of healthy voters whose links all work both ways is in one of two situations:
+
+    n1 -- n2    x    n3      *apart*: every other voter is down or cut off, so `convergence` applies
+    n1 -- n2 ~~~~~~~ n3      *gray*: another voter can still interfere, so `gray-failures` applies
+
 The answer depends on who is healthy, who is offline, and which links are cut.  The same few combinations recur, so each
 is computed once.  Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
@@ -7,12 +12,30 @@ is computed once.  Sets of hosts and of effects are bit sets, as in `checker.fau
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from onethrone.checker.fault_state import FaultState
 from onethrone.checker.schema import RunOp
 
 MEMO_MAX = 1000
 """Maximum number of entries in each memo table."""
+
+SEARCH_MAX = 5000
+"""Maximum number of sets of voters that one search for majorities inspects.  Twelve voters have fewer."""
+
+
+class Conditions(NamedTuple):
+    """Who is healthy, as far as it matters to the clock of a bound.  That starts again when they change."""
+
+    connected: int = 0
+    """The voters that belong to some healthy, fully connected majority.  The other fields are 0 if that is apart."""
+    healthy: int = 0
+    offline: int = 0
+    links: int = 0
+    """The links between voters that are cut, and those between healthy voters that are gray."""
+
+
+NO_MAJORITY = Conditions()
 
 
 class GroupHealth:
@@ -47,6 +70,18 @@ class GroupHealth:
         """The healthy majority as a bit set; 0 if there is none."""
         self.majority = voter_set.quorum(self.members)
         """The healthy majority by name; None if there is none."""
+        self.conditions = Conditions(self.members)
+        """Who is healthy; `NO_MAJORITY` without a healthy majority, or if a fault that would matter is in doubt."""
+        if not self.members and not (unseen | maybe_restarted) & voter_set.voters:
+            conditions = voter_set.gray(possible, self.offline, healthy & ~recovering)
+            if verified == possible or conditions == voter_set.conditions(
+                verified, self.offline, with_state & ~effects.unhealthy(verified), recovering
+            ):
+                self.conditions = conditions
+        self.connected = self.conditions.connected
+        """The voters that belong to some healthy, fully connected majority, apart or not."""
+        self.gray_majority = None if self.members else voter_set.quorum(self.connected)
+        """Those voters by name, if something gray is beside them; otherwise None."""
         self.verified_majority = self.majority
         """The majority that there would be if only verified faults had happened: no others, and no crashes."""
         self.faulted = self.majority is None
@@ -84,6 +119,7 @@ class VoterSet:
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
+        self._grays: dict[tuple[int, int, int], Conditions] = {}
         self._healths: dict[tuple[int, int, int, int, int, int], GroupHealth] = {}
 
     def health(
@@ -149,6 +185,44 @@ class VoterSet:
                 cut_from, _ = self.effects.cut_links(possible, degraded=True)
                 return 0 if any(cut_from[self.effects.position[host]] & group for host in hosts) else group
         return 0
+
+    def conditions(self, active: int, offline: int, healthy: int, recovering: int) -> Conditions:
+        """Returns the conditions under effects that are all certain.  The arguments are those of `majority`."""
+        members = self.without(self.majority(active, active, offline, healthy), recovering)
+        return Conditions(members) if members else self.gray(active, offline, healthy & ~recovering)
+
+    def gray(self, active: int, offline: int, healthy: int) -> Conditions:
+        """Returns the conditions under the `active` effects, given that no healthy majority is apart."""
+        effects, healthy = self.effects, healthy & self.voters
+        if self.quorum(healthy) is None:
+            return NO_MAJORITY
+        key = (active & effects.links, offline & self.voters, healthy)
+        if key not in self._grays:
+            if len(self._grays) > MEMO_MAX:
+                self._grays.clear()
+            links = active & (effects.between("drops", self.voters) | effects.between("degraded", healthy))
+            connected = self._find_connected(healthy, effects.cut_links(active, degraded=True)[0])
+            self._grays[key] = Conditions(connected, healthy, key[1], links) if connected else NO_MAJORITY
+        return self._grays[key]
+
+    def _find_connected(self, healthy: int, cut_from: list[int]) -> int:
+        """Returns the union of the quorums within `healthy` in which nobody is cut from anybody.
+
+        A voter with a broken link is either left out, or everybody that it is cut from is.
+        """
+        connected, untried = 0, [healthy]
+        for _ in range(SEARCH_MAX):
+            if not untried:
+                break
+            hosts = untried.pop()
+            if hosts & ~connected and self.quorum(hosts) is not None:
+                positions = [position for position in range(hosts.bit_length()) if hosts >> position & 1]
+                _, worst = max(((cut_from[position] & hosts).bit_count(), position) for position in positions)
+                if cut_from[worst] & hosts:
+                    untried += [hosts & ~cut_from[worst], hosts & ~(1 << worst)]
+                else:
+                    connected |= hosts
+        return connected
 
     def may_have_quorum(self, sure: int, silent: int, host: str) -> bool:
         """Whether `host` forms a quorum with the voters that are neither `silent` nor cut from it by `sure` effects."""
