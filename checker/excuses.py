@@ -10,7 +10,8 @@ of that time its server lost is unknown, so accusing and acquitting measure it d
 The rules:
 
 1.  An excuse stops the clock.  Afterwards the clock resumes (`waits`).
-2.  A *stall* is a delay that is long enough to trip the system's failure detector.  It restarts the clock.
+2.  A *stall* is a delay that is long enough to trip the system's failure detector.  It restarts the clock.  If it lies
+    at an unknown point of a longer period, it accuses or acquits only where every such point would.
 3.  Excuses acquit only while they add up to at most one bound (`checker.time_account.WaitingStretch`).
 
 Example: the bound is 3 s.  Two excuses take 2 s out of 10 s, so the bound ran out at 4 s.  A stall divides the time.
@@ -84,9 +85,26 @@ def waits(since: int, until: int, excuses: Iterable[Excuse], bound_ns: int) -> l
     Returns:
         The waits that have any unexcused time, in order.
     """
+    within = sorted(excuse for excuse in excuses if excuse.since < until and excuse.until > since)
+    parts = _split(since, until, within, bound_ns)
+    if not any(excuse.restarts and excuse.only_ns for excuse in within):
+        return parts
+    # Wherever n stalls lie in a time, they leave one wait with at least 1 / (n + 1) of it.
+    stops = [excuse._replace(restarts=False) if excuse.only_ns else excuse for excuse in within]
+    for whole in _split(since, until, stops, bound_ns):
+        near = [n for n, excuse in enumerate(within) if excuse.since < whole.until and excuse.until > whole.since]
+        shares = 1 + sum(within[n].restarts for n in near)
+        whole_wait = _wait(whole.since, whole.until, [stops[n] for n in near], shares * bound_ns)
+        others = [part for part in parts if not whole.since <= part.since < whole.until]
+        if whole_wait.overdue_at is not None and all(part.overdue_at is None or part in others for part in parts):
+            parts = sorted([*others, whole_wait._replace(waited_ns=-(-whole.waited_ns // shares))])
+    return parts
+
+
+def _split(since: int, until: int, within: list[Excuse], bound_ns: int) -> list[Wait]:
+    """Like `waits`, for sorted excuses.  One that restarts the clock takes all of its time."""
     parts: list[Wait] = []
     stops: list[Excuse] = []
-    within = sorted(excuse for excuse in excuses if excuse.since < until and excuse.until > since)
     for excuse in [*within, Excuse(until, until, True)]:
         if excuse.restarts:
             parts.append(_wait(since, excuse.since, stops, bound_ns))
@@ -160,6 +178,8 @@ class Starvation:
         """The hosts that are starved now, a bit each."""
         self.stalled = 0
         """Those of them whose period began with a delay that is a stall by itself."""
+        self.all_phase = 0
+        """Those of them that were starved already when the run's current phase began."""
         self.periods: dict[str, list[StarvedPeriod]] = {}
         """By host, in order; only of hosts that were starved."""
         self._bits = bits
@@ -187,6 +207,7 @@ class Starvation:
         if self.now & self._bits[host] and recovered.index > self._last_index[host]:
             self.now &= ~self._bits[host]
             self.stalled &= self.now
+            self.all_phase &= self.now
             last = self.periods[host][-1]
             last.until, last.latest = max(last.since, recovered.time), max(last.earliest, recovered.latest)
             last.note_delay(recovered.value.longest_ns)
@@ -207,10 +228,15 @@ class Starvation:
         """Like `excuses`, but returns only the time that the hosts are known to have lost."""
         return [Excuse(p.since, p.late_until, False) for p in self._near(hosts, since, until)]
 
-    def stalls(self, hosts: Iterable[str], since: int, until: int) -> list[Excuse]:
-        """Like `excuses`, but returns only stalls, and ignores clock errors."""
-        periods = self._near(hosts, since, until)
-        return [Excuse(p.since, p.until, True) for p in periods if p.is_stall(self._detection_ns)]
+    def acquitting(self, hosts: Iterable[str], since: int, until: int, last: bool) -> list[Excuse]:
+        """Like `known_losses`, but stalls restart the clock.  `last` puts a standstill's at the end of its period."""
+        excuses = []
+        for period in self._near(hosts, since, until):
+            stall = period.is_stall(self._detection_ns)
+            end = period.until if stall and not period.stood_still else period.late_until
+            shift = period.until - end if stall and last and period.until < FOREVER else 0
+            excuses.append(Excuse(period.since + shift, end + shift, stall))
+        return excuses
 
     def _near(self, hosts: Iterable[str], since: int, until: int) -> list[StarvedPeriod]:
         near: list[StarvedPeriod] = []

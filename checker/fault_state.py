@@ -207,6 +207,7 @@ class FaultState:
             return value.step != "arm" and self._feed_fault(op, value)  # an armed fault has no effects yet
         if type(value) is Phase:
             self.phase = value.phase
+            self.starvation.all_phase = self.starvation.now
         elif type(value) is End:
             self.ended = op.time
         elif type(value) is not GroupOp and type(value) not in CANDIDATE_TYPES:

@@ -81,9 +81,9 @@ class WaitingStretch:
             return None
         excuses = [*starvation.known_losses(self.hosts, since, until), *self.pending]
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
-        parts = waits(since, until, [*excuses, *starvation.stalls(self.hosts, since, until)], bound_ns)
-        allowed_ns = bound_ns + min(2 * cluster.error_ns, bound_ns)
-        if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
+        readings = [[*starvation.acquitting(self.hosts, since, until, last), *self.pending] for last in (False, True)]
+        parts = [part for reading in readings for part in waits(since, until, reading, bound_ns)]
+        if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= bound_ns for p in parts):
             return None
         code, cause, servers = self._cause(cluster, since, until)
         times = f"for {seconds(length_ns)} s starting at {seconds(since)} s (bound {seconds(bound_ns)} s)"

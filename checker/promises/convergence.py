@@ -38,8 +38,8 @@ A run ends with two recovery phases.  In majority recovery (phase `majority`) so
 converged, and in full recovery (phase `everyone`) all voters together.  That counts only while no step of the nemesis
 is pending, after the last fault that starts in the phase, and, in full recovery, when no fault has any effect left.
 Full recovery does not need a server that has not rejoined with the data that a fault left it (`ClusterState.absent`).
-A state that is only `assumed` does not count.  Otherwise the run has not shown that the ensemble recovers, and the
-result is unknown.
+A state that is only `assumed` does not count, nor, in full recovery, that of a host that has been starved throughout.
+Otherwise the run has not shown that the ensemble recovers, and the result is unknown.
 
 Memory: the windows and the states (at most 200 of a server) of the last four minutes.
 """
@@ -187,6 +187,8 @@ class Convergence:
         self.imprecise_op: int | None = None
         """The index of a report that may be more than `SETTLED_NS` older than the ops sorted before it."""
         self._majority: frozenset[str] | None = None
+        self._starved = 0
+        """The hosts whose starvation alone kept full recovery from being shown."""
         self._leaders_revision = -1
         self._converged = False
         """Whether the majority had converged at `_leaders_revision`."""
@@ -235,6 +237,9 @@ class Convergence:
             whole = (
                 len(window.majority) + cluster.absent.bit_count() == len(cluster.voters) and not fault_state.possible
             )
+            if whole and fault_state.phase == "everyone":
+                self._starved = cluster.health.members & fault_state.starvation.all_phase
+                whole = not self._starved
             if (whole or fault_state.phase == "majority") and not cluster.any_assumed(window.majority):
                 self.recovered_phases.add(str(fault_state.phase))
 
@@ -403,6 +408,9 @@ class Convergence:
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
         reasons = [*self._doubts(), *account.boot_reasons()]
+        if "everyone" not in self.recovered_phases and (hosts := self.cluster.effects.hosts_in(self._starved)):
+            message = f"{', '.join(hosts)} ran short of CPU time throughout full recovery"
+            reasons.append(Reason("starved", message, tuple(hosts)))
         reasons += [
             Reason("no-recovery", message)
             for phase, message in RECOVERY_PHASES.items()

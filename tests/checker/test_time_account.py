@@ -107,6 +107,39 @@ def test_an_excuse_is_worth_its_time(
     assert answer(judged(story, tmp_path)) == expected
 
 
+@pytest.mark.parametrize(
+    ("length_s", "periods", "expected"),
+    [
+        (6.9, [(4, 9)], "starved"),  # in the middle, it would leave two waits of 3.2 s
+        (7.0, [(4, 9)], "no-leader"),
+        (10.6, [(4, 8), (9, 13)], "starved"),
+        (10.7, [(4, 8), (9, 13)], "no-leader"),
+        (6, [(5.5, 6.5)], "valid"),  # wherever it lies
+        (6, [(5.5, 8)], "starved"),
+        (6, [(4, 6.5)], "starved"),
+    ],
+)
+def test_a_stall_at_an_unknown_point_decides_only_what_every_point_would(
+    length_s: float, periods: list[tuple[float, float]], expected: str, tmp_path: Path
+) -> None:
+    story = outage(length_s)
+    for since, until in periods:
+        story.add("n1", "info", "starved", {"late_ns": 500_000_000, "stood_still": True}, at=since)
+        story.add("n1", "info", "recovered", {"stood_still": True}, at=until)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("since", "until", "expected"), [(3, 200, "starved"), (3, 99.5, "starved"), (3, 98, "valid")])
+def test_a_host_that_is_starved_throughout_full_recovery_shows_none(
+    since: float, until: float, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    story.add("n2", "info", "starved", {"late_ns": 110_000_000}, at=since)
+    if until < 100:
+        story.add("n2", "info", "recovered", {}, at=until)
+    assert answer(judged(story, tmp_path, epoch=1)) == expected
+
+
 def test_a_host_outside_the_majority_excuses_nobody(tmp_path: Path) -> None:
     story = led()
     story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2, end=20)
@@ -207,8 +240,8 @@ def test_servers_that_crash_with_no_fault_explain_nothing(length_s: float, expec
     assert answer(judged(story, tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("length_s", "error_s", "expected"), [(4, 0.5, "valid"), (40, 20, "clock-error")])
-def test_the_error_of_a_clock_explains_an_outage_up_to_one_bound(
+@pytest.mark.parametrize(("length_s", "error_s", "expected"), [(3, 2, "valid"), (5, 2, "clock-error")])
+def test_the_error_of_a_clock_neither_accuses_nor_acquits(
     length_s: float, error_s: float, expected: str, tmp_path: Path
 ) -> None:
     story = outage(length_s)

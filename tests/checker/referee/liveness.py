@@ -339,13 +339,12 @@ def is_too_imprecise(case: Case) -> bool:
 
 def is_shown(case: Case, recovery_phase: str) -> bool:
     """Whether a majority had converged after some op of a recovery phase, and no fault started later in that phase."""
-    of_phase = [
-        (op, snapshot)
-        for op, snapshot in zip(case.sorted, case.snapshots, strict=True)
-        if snapshot.phase == recovery_phase
-    ]
-    for op, snapshot in reversed(of_phase):
-        if shows(case, recovery_phase, snapshot):
+    of_phase = [n for n, snapshot in enumerate(case.snapshots) if snapshot.phase == recovery_phase]
+    for n in reversed(of_phase):
+        op, snapshot = case.sorted[n], case.snapshots[n]
+        began = max(m for m in of_phase if m <= n and case.sorted[m]["f"] == "phase")
+        starved = {p.host for p in case.periods if p.first < began and n < p.over and recovery_phase == "everyone"}
+        if shows(case, recovery_phase, snapshot) and starved.isdisjoint(snapshot.situation.majority or ()):
             return True
         if op["f"] == "repaired" or (
             op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start"

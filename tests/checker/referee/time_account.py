@@ -8,7 +8,7 @@ from functools import cached_property
 from itertools import accumulate
 
 from tests.checker.referee.case import Case
-from tests.checker.referee.cluster import Interval, impairs
+from tests.checker.referee.cluster import FOREVER, Interval, Period, impairs
 
 Hosts = frozenset[str]
 
@@ -39,21 +39,26 @@ def waits_run_out(
 ) -> list[float]:
     """When the clock passes the bound, for each wait of a measured time in which it does."""
     periods = [period for period in case.periods if period.host in hosts]
-    stalls = [period.may_have_lost for period in periods if case.is_stall(period)]
-    expiries = []
-    for wait in outside(time, [*stalls, *unobserved]):
-        stops, remaining = list(failed), bound
-        for period in periods:
-            begin, end = period.may_have_lost
-            if period.stood_still and period.delay < length([period.by_time]):
-                remaining += max(0, min(period.delay, min(end, wait[1]) - max(begin, wait[0])))
-            else:
-                stops.append((begin, end))
+    vague = [period for period in periods if period.stood_still and 0 < period.delay < length([period.by_time])]
+    stalls = [period for period in periods if case.is_stall(period)]
+    stops = [*failed, *(period.may_have_lost for period in periods if period not in vague)]
+
+    def shared(period: Period, wait: Interval) -> float:
+        return min(period.may_have_lost[1], wait[1]) - max(period.may_have_lost[0], wait[0])
+
+    def runs_out(wait: Interval, remaining: float) -> list[float]:
+        remaining += sum(max(0, min(period.delay, shared(period, wait))) for period in vague)
         for begin, end in outside(wait, stops):
             if end - begin > remaining:
-                expiries.append(begin + remaining)
-                break
+                return [begin + remaining]
             remaining -= end - begin
+        return []
+
+    expiries = []
+    for whole in outside(time, [*(period.may_have_lost for period in stalls if period not in vague), *unobserved]):
+        restarts = [period.may_have_lost for period in stalls if period in vague and shared(period, whole) > 0]
+        certain = [expiry for wait in outside(whole, restarts) for expiry in runs_out(wait, bound)]
+        expiries += certain or runs_out(whole, (len(restarts) + 1) * bound)
     return expiries
 
 
@@ -71,12 +76,15 @@ def explains(case: Case, stretch: Stretch, bound: float) -> bool:
         return True
     periods = [period for period in case.periods if period.host in stretch.hosts]
     excused = [*stretch.invoked, *(period.known_lost for period in periods)]
-    waits = outside(time, [period.by_time for period in periods if case.is_stall(period)])
-    error = max(op.get("time_error", 0) for op in case.sorted)
+    stops = [*stretch.invoked, *(period.known_lost for period in periods if not case.is_stall(period))]
+    stalls = [period for period in periods if case.is_stall(period)]
+    early = [period.known_lost if period.stood_still else period.by_time for period in stalls]
+    ends = [period.by_time[1] for period in stalls]
+    late = [(a, b) if end == FOREVER else (end - (b - a), end) for (a, b), end in zip(early, ends, strict=True)]
     return (
         length([time]) - length(outside(time, excused)) <= bound
         and length([time]) <= 3 * bound
-        and all(length(outside(wait, excused)) <= bound + min(2 * error, bound) for wait in waits)
+        and all(length(outside(wait, stops)) <= bound for wait in [*outside(time, early), *outside(time, late)])
     )
 
 
