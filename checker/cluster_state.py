@@ -380,6 +380,11 @@ class ClusterState(ServerStates):
         return self.effects.to_tuples(self.fault_state.sure)
 
     @property
+    def small(self) -> frozenset[Effect]:
+        """The effects that are too small to be among those."""
+        return self.effects.to_tuples(self.fault_state.small.effects)
+
+    @property
     def absent(self) -> int:
         """The voters that are recovering, and still have their changed data.  Full recovery does not need them."""
         return self.recovering & self.voter_set.voters & ~self.fault_state.data.repaired

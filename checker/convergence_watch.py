@@ -219,6 +219,7 @@ class _Group:
 
     def _ran_out(self, hosts: frozenset[str], since: int, now_ns: int, limit_ns: int) -> bool:
         excuses = self.cluster.fault_state.starvation.excuses(hosts, since, now_ns, self.cluster.error_ns)
+        limit_ns = self.cluster.fault_state.small.grown(limit_ns, since, now_ns)
         parts = waits(since, now_ns, excuses, round(PAST_BOUND * limit_ns))
         return any(part.overdue_at is not None for part in parts)
 

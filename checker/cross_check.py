@@ -47,7 +47,12 @@ class SuspectedViolation:
     def waits(self, cluster: ClusterState, bound_ns: int) -> list[Wait]:
         """Returns the parts of the time that count against the servers."""
         starved = cluster.fault_state.starvation.excuses(self.hosts, self.since, self.until, cluster.error_ns)
-        return waits(self.since, self.until, [*starved, *self.failed_steps, *self.contradictions], bound_ns)
+        excuses = [*starved, *self.failed_steps, *self.contradictions]
+        return waits(self.since, self.until, excuses, self.grown(cluster, bound_ns))
+
+    def grown(self, cluster: ClusterState, bound_ns: int) -> int:
+        """Returns the bound for this time, in ns: that of the promise, plus what small faults can add."""
+        return cluster.fault_state.small.grown(bound_ns, self.since, self.until)
 
     def contradicted_by_status(self, answer: Op) -> bool:
         """Whether this `status` of one of its hosts, from within its time, contradicts that host's reports."""

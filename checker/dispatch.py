@@ -49,6 +49,7 @@ from onethrone.checker.schema import (
     CANDIDATE_TYPES,
     SORTED_TYPES,
     End,
+    FaultOp,
     Granted,
     GroupLabel,
     GroupOp,
@@ -67,6 +68,9 @@ BATCH_OPS = 50_000
 
 CACHE_OPS = 250
 """Number of ops that are dispatched and freed at once, so that they stay in the processor's cache."""
+
+IDLE_MAX_NS = 100 * 1_000_000_000
+"""The start of a fault that is shorter than this is still in the reorder buffer when its stop is parsed."""
 
 AFTER_END = 'an op after "end", which is the last op of a run; remove it, or put "end" last'
 
@@ -107,6 +111,8 @@ class Dispatcher:
         self.unparsed: list[Op] = []
         """Ops of servers, nemesis and controller that are not yet parsed and sorted."""
         self.order = ReorderBuffer()
+        self._link_steps: dict[str, list[Op]] = {}
+        """The ops so far of each fault on links that has not stopped."""
         self._batch_size = 0
         """Number of ops sorted since the last dispatch."""
         self.ended = False
@@ -197,10 +203,28 @@ class Dispatcher:
         elif type(op.value) is GroupLabel:
             self.labels[op.value.group] = op.value.label
         else:
-            if type(op.value) is Phase:
-                self.phase = op.value.phase
-            self.ended = type(op.value) is End
-            self.order.push(op)
+            self._sort(op)
+
+    def _sort(self, op: Op) -> None:
+        if type(op.value) is Phase:
+            self.phase = op.value.phase
+        elif type(op.value) is FaultOp:
+            self._drop_if_idle(op, op.value)
+        self.ended = type(op.value) is End
+        self.order.push(op)
+
+    def _drop_if_idle(self, op: Op, step: FaultOp) -> None:
+        """A fault that met no packet has disturbed no link.  Only its stop tells, while its start still waits."""
+        assert self.run is not None
+        if step.step != "stop":
+            if step.effects_after & self.run.effects.links:
+                self._link_steps.setdefault(step.fault, []).append(op)
+        elif op.type == "ok":
+            earlier = self._link_steps.pop(step.fault, [])
+            if earlier and step.met_nothing and op.time - earlier[0].time < IDLE_MAX_NS:
+                for one in earlier:
+                    one.value.effects_after &= ~self.run.effects.links
+                    one.value.met_nothing = True
 
     def _count_untyped(self, op: Op) -> None:
         if is_custom(op) or note_text(op) is not None:

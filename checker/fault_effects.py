@@ -131,6 +131,10 @@ class Effects:
         n = len(self.hosts)
         return sum(hosts << position * n for position in range(n) if hosts >> position & 1) << self.first[kind]
 
+    def all_of(self, *kinds: str) -> int:
+        """Returns all effects of these kinds."""
+        return sum(self.of_kind(kind, -1) << self.first[kind] for kind in kinds)
+
     def of_kind(self, kind: str, effects: int) -> int:
         """Returns the effects of one kind, shifted to the lowest bits.  For a kind on hosts that is a set of hosts."""
         width = len(self.hosts) ** (2 if kind in ON_LINKS else 1)

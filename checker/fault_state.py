@@ -23,6 +23,8 @@ history brackets its start and its end, and each promise uses the bracket that c
     nothing new to report.
 *   An unknown effect may do anything: while one is possible, no server is healthy.
 *   A sure effect is *verified* if the `ok` of its fault's start had evidence.  Only verified effects explain an outage.
+*   Effects that are too small to disturb an election (`checker.fault_sizes`) are neither possible nor sure.  A run with
+    a lease keeps those on clocks, since its promises ask how much time a clock has gained.
 
 Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
@@ -32,6 +34,7 @@ from __future__ import annotations
 from typing import Any
 
 from onethrone.checker.excuses import Starvation
+from onethrone.checker.fault_sizes import SmallFaults
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.schema import (
@@ -57,11 +60,14 @@ HEALS_MAX = 1000
 
 
 class ActiveFault:
-    """A fault of kind `f` on `hosts`, between its first `invoke` and its last `ok`."""
+    """A fault, from its `first` op to its last `ok`."""
 
-    def __init__(self, f: str, hosts: list[str]) -> None:
-        self.f = f
-        self.hosts = hosts
+    def __init__(self, first: Op) -> None:
+        self.f = first.f
+        self.since = first.time
+        self.value: FaultOp = first.value
+        self.hosts = self.value.hosts
+        self.size = self.value.size
         self.possible = 0
         self.sure = 0
         self.surely = False
@@ -151,6 +157,7 @@ class FaultState:
         """The sure effects whose faults were verified."""
         self.explaining = 0
         """The effects that can explain why a server is down: verified ones, and those of unanswered steps."""
+        self.small = SmallFaults(run)
         self.events = 0
         """Counts the ops that may have changed something: all but the nemesis's `invoke` and `fail`."""
         self.unanswered: set[str] = set()
@@ -216,13 +223,8 @@ class FaultState:
         return False
 
     def _feed_fault(self, op: Op, value: FaultOp) -> bool:
-        name, possible, sure, verified, explaining = (
-            value.fault,
-            self.possible,
-            self.sure,
-            self.verified,
-            self.explaining,
-        )
+        name, possible = value.fault, self.possible
+        before = (possible, self.sure, self.verified, self.explaining, self.small.effects)
         if op.time > self.last_step:  # noqa: PLR1730 - twice as fast as max
             self.last_step = op.time
         if op.type == "invoke":
@@ -232,7 +234,7 @@ class FaultState:
             self.events += op.type != "fail"
         fault = self._faults.get(name)
         if fault is None:
-            fault = self._faults[name] = ActiveFault(op.f, value.hosts)
+            fault = self._faults[name] = ActiveFault(op)
         if fault.step(op.type, value):
             del self._faults[name]
         if changed := self.effects.of_kind("data", fault.possible):
@@ -241,12 +243,7 @@ class FaultState:
             self._replay_heals(op, name, fault)
         self._active_faults = None
         self._merge_faults(op)
-        if (
-            possible == self.possible
-            and sure == self.sure
-            and verified == self.verified
-            and explaining == self.explaining
-        ):
+        if before == (self.possible, self.sure, self.verified, self.explaining, self.small.effects):
             return False
         if op.type == "ok" and value.step == "stop" and (restarted := possible & ~self.possible & self.effects.downs):
             self._set_running(restarted, True)  # that is verified, whether or not they report it
@@ -303,13 +300,21 @@ class FaultState:
 
     def _merge_faults(self, op: Op) -> None:
         possible = sure = verified = pending = 0
+        has_sizes = False
         for fault in self._faults.values():
+            has_sizes = has_sizes or fault.size is not None
             possible |= fault.possible
             sure |= fault.sure
             if fault.verified:
                 verified |= fault.sure
             if fault.saved is not None:
                 pending |= fault.possible
+        if has_sizes or self.small.effects:
+            faults, small = self._faults.values(), self.small
+            small.update(op.time, [(fault.possible, fault.size) for fault in faults])
+            possible, pending = possible & ~small.effects, pending & ~small.effects
+            sure &= ~small.among([(fault.sure, fault.size) for fault in faults])[0]
+            verified &= ~small.among([(fault.sure, fault.size) for fault in faults if fault.verified])[0]
         if released := self.sure & ~sure & self.effects.downs:
             self.released_at.update(dict.fromkeys(self.effects.hosts_in(released), op.earliest))
         self.possible, self.sure, self.verified, self.explaining = possible, sure, verified, verified | pending
@@ -334,7 +339,8 @@ class FaultState:
 
     def unverified(self) -> list[str]:
         """Returns the faults with a possible effect that is not verified, each as "kind name"."""
-        return [f"{fault.f} {name}" for name, fault in self._faults.items() if fault.possible & ~self.verified]
+        in_doubt = self.possible & ~self.verified
+        return [f"{fault.f} {name}" for name, fault in self._faults.items() if fault.possible & in_doubt]
 
     def active_faults(self) -> list[dict[str, Any]]:
         """Returns the faults that may be active, in the form of `Violation.faults`."""

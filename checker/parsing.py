@@ -367,10 +367,15 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
             raise InvalidValue('"established" is only for a leader, and needs its "epoch" if unique-leader is judged')
 
 
+def _met_nothing(evidence: Any) -> bool:
+    return isinstance(evidence, dict) and evidence.get("packets") == 0
+
+
 def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     """Replaces the op's effects with a bit set, and its evidence with a flag."""
-    effects, fault.has_effects = fault.effects, fault.effects is not None
+    effects, evidence, fault.has_effects = fault.effects, fault.evidence or {}, fault.effects is not None
     fault.has_evidence = bool(fault.evidence)
+    fault.met_nothing = fault.step == "stop" and fault.has_evidence and all(map(_met_nothing, evidence.values()))
     fault.effects = fault.evidence = None
     if fault.step == "stop":
         return

@@ -21,6 +21,8 @@ class RunFacts:
         """Kind of fault -> how many of them began."""
         self.verified: Counter[str] = Counter()
         """Kind of fault -> how many of them were verified."""
+        self.idle = 0
+        """How many of those met no packet, and so tested nothing."""
         self.end: End | None = None
         self.gaps: dict[str, Reason] = {}
         """After the last op, a reason for each host whose events may be incomplete."""
@@ -55,3 +57,4 @@ class RunFacts:
                 self.faults[op.f] += 1
             elif op.type == "ok" and value.has_evidence:
                 self.verified[op.f] += 1
+                self.idle += value.met_nothing

@@ -136,6 +136,18 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         return min(self.duration_ns // 4, 10**9)
 
 
+class KnownLimit(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A gray fault that a system is known not to survive (docs/judging.md, "Known limits").  All fields must match."""
+
+    kind: str
+    role: Literal["leader", "follower"]
+    """"leader" if a server that the fault was aimed at has led while it was active."""
+    shape: str = ""
+    """Empty for a fault of servers."""
+    port: int | None = None
+    """None for a fault that hits all ports."""
+
+
 class RunOp(msgspec.Struct, dict=True):
     """The value of `run`, the first op: the ensemble and its bounds (docs/history.md, "run")."""
 
@@ -152,6 +164,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Promises that the system does not claim, or does not report enough data for."""
     claimed: list[str] = []
     """The opt-in promises that the system claims.  Parsing adds the others to `unjudged`."""
+    known_limits: list[KnownLimit] | None = None
+    """None in a history from before `gray-failures`.  Its faults have no sizes, and that promise convicts nobody."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
@@ -434,6 +448,17 @@ class Recovered(msgspec.Struct):
     longest_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
 
 
+class Size(msgspec.Struct, frozen=True, gc=False):
+    """How much a fault disturbs each link, clock or disk that it hits (`checker.fault_sizes`)."""
+
+    loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
+    """The share of the packets that it loses."""
+    delay_s: Bound = 0.0
+    """The most by which it delays a packet, a sync or a timer."""
+    drift: Bound = 0.0
+    """The share by which a clock runs fast or slow."""
+
+
 class FaultOp(msgspec.Struct, gc=False):
     """The value of a nemesis op: a fault is armed, starts, changes or stops (docs/history.md, "Nemesis ops")."""
 
@@ -441,6 +466,11 @@ class FaultOp(msgspec.Struct, gc=False):
     step: Literal["arm", "start", "change", "stop"]
     hosts: list[str] = []
     effects: list[dict[str, Any]] | None = None
+    size: Size | None = None
+    shape: str = ""
+    port: int | None = None
+    targets: list[str] = []
+    """The hosts that it was aimed at."""
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     corrupts: bool | None = None
@@ -451,6 +481,8 @@ class FaultOp(msgspec.Struct, gc=False):
     """Whether the op listed its effects."""
     has_evidence: bool = msgspec.field(default=False, name="*shown")
     """Whether the op had evidence.  Parsing drops `effects` and `evidence` themselves."""
+    met_nothing: bool = msgspec.field(default=False, name="*idle")
+    """Whether every host has counted 0 packets at the fault's stop."""
 
 
 class Stream(msgspec.Struct):

@@ -76,6 +76,7 @@ class WaitingStretch:
             None if it does; otherwise the reason why the promise is unknown.
         """
         since, until = self.since, min(self.until, cluster.horizon)
+        bound_ns = cluster.fault_state.small.grown(bound_ns, since, until)
         length_ns, starvation = until - since, cluster.fault_state.starvation
         if length_ns <= bound_ns:
             return None

@@ -206,6 +206,8 @@ class ResolvedFault(msgspec.Struct, frozen=True):
             value["grudge"] = self.grudge
         value |= fault.params
         value |= self.kind.history_fields(fault.params)
+        if (size := self.kind.size(fault.params)) is not None and step == "start":
+            value["size"] = {name: round(amount, 9) for name, amount in size.items()}
         value["effects"] = self.effects if step == "start" else []
         return value
 

@@ -338,7 +338,7 @@ class Convergence:
             return
         suspect = LeaderlessPeriod(window, until)
         waited_ns = max((wait.waited_ns for wait in suspect.waits(cluster, self.bound_ns)), default=0)
-        if waited_ns <= self.bound_ns:
+        if waited_ns <= suspect.grown(cluster, self.bound_ns):
             self.longest_ns = max(self.longest_ns, waited_ns)
             return
         window.accused = True
@@ -368,15 +368,16 @@ class Convergence:
         violations = Violations(PROMISE.name)
         for suspect in self.suspects:
             members = sorted(suspect.hosts, key=self.cluster.run.sid)
+            bound_ns = suspect.grown(self.cluster, self.bound_ns)
             for wait in suspect.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     ending = suspect.ending if wait.until == suspect.until else "and longer"
                     message = (
                         f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s "
-                        f"({ending}; {wait.describe_bound(self.bound_ns)}; from op {suspect.first_op}): "
+                        f"({ending}; {wait.describe_bound(bound_ns)}; from op {suspect.first_op}): "
                         f"{suspect.description}"
                     )
-                    numbers: dict[str, Any] = wait.numbers(self.bound_ns)
+                    numbers: dict[str, Any] = wait.numbers(bound_ns)
                     numbers["leaders"] = suspect.leaders or None
                     numbers["recovered_s"] = seconds(wait.until) if ending == RECOVERED else None
                     ops, span = suspect.ops, (wait.since, wait.until)

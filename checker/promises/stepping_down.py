@@ -185,6 +185,9 @@ class SteppingDown:
     def _waited_ns(self, loss: QuorumLoss) -> int:
         return max((wait.waited_ns for wait in loss.waits(self.cluster, self.bound_ns)), default=0)
 
+    def _is_overdue(self, loss: QuorumLoss) -> bool:
+        return self._waited_ns(loss) > loss.grown(self.cluster, self.bound_ns)
+
     def _shorten_losses(self, op: Op) -> None:
         """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
         earliest = self.cluster.earliest(op)
@@ -200,16 +203,17 @@ class SteppingDown:
         """The violations among the ops so far."""
         violations = Violations(PROMISE.name)
         for loss in self.too_long:
+            bound_ns = loss.grown(self.cluster, self.bound_ns)
             for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     epoch = "" if loss.epoch is None else f" {self.cluster.run.words.epoch} {loss.epoch}"
                     message = (
                         f"{loss.host} led{epoch} without a quorum "
                         f"for {seconds(wait.until - wait.since)} s "
-                        f"({wait.describe_bound(self.bound_ns)}; from op {loss.op})"
+                        f"({wait.describe_bound(bound_ns)}; from op {loss.op})"
                     )
                     ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)
-                    numbers = {"epoch": loss.epoch, **wait.numbers(self.bound_ns)}
+                    numbers = {"epoch": loss.epoch, **wait.numbers(bound_ns)}
                     violations.add(
                         STALE_LEADER, message, ops, [loss.host], loss.faults, wait.overdue_at, span, None, **numbers
                     )
@@ -221,7 +225,7 @@ class SteppingDown:
         for host in list(self.open_losses):
             self._judge(self.open_losses.pop(host), self.cluster.end, [], self.cluster.now)
         self._time_doubts([], self.cluster.now)
-        return [loss for loss in self.too_long if self._waited_ns(loss) > self.bound_ns]
+        return [loss for loss in self.too_long if self._is_overdue(loss)]
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
@@ -232,7 +236,7 @@ class SteppingDown:
             "leaders_without_quorum": self.losses,
             "longest_s": seconds(longest_ns),
         }
-        tested = self.stepped_down or longest_ns > self.bound_ns
+        tested = self.stepped_down or any(map(self._is_overdue, self.too_long))
         untested = "" if tested else "no leader lost its quorum for long enough to have to step down"
         return self.violations.result(stats, self._doubts(), untested)
 
@@ -243,7 +247,7 @@ class SteppingDown:
             loss.contradiction(cluster, "by its reports, " + subject.format(loss.host))
             or loss.stretch.reason_if_unexplained(cluster, self.bound_ns, subject.format(loss.host))
             for loss in self.too_long
-            if self._waited_ns(loss) <= self.bound_ns
+            if not self._is_overdue(loss)
         ]
         reasons += [
             stretch.reason_if_unexplained(cluster, self.bound_ns, subject.format(*stretch.hosts))

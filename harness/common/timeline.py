@@ -78,6 +78,7 @@ WINDOW_TRANSITIONS_MAX = 5_000
 """Maximum number of transitions of one server that a timeline with a window retains."""
 
 _NO_PARAMETERS = {
+    "size",
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
     "trigger", "late_ms", "targets", "shape", "reason",
 }  # fmt: skip

@@ -74,7 +74,7 @@ class _Changes:
 
     def record(self, cluster: ClusterState) -> None:
         at = cluster.now // US
-        levels = dict.fromkeys(cluster.possible, 1) | dict.fromkeys(cluster.sure, 2)
+        levels = dict.fromkeys(cluster.possible, 1) | dict.fromkeys(cluster.sure | cluster.small, 2)
         for atom in sorted(levels.keys() | self._levels.keys()):
             level = levels.get(atom, 0)
             if level != self._levels.get(atom, 0):

@@ -76,6 +76,7 @@ def run_value(
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
         "unjudged": [promise for promise in reported if not catalog.is_opt_in(promise)],
         **({"claimed": claimed} if claimed else {}),
+        "known_limits": msgspec.to_builtins(list(profile.known_limits)),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
 

@@ -101,6 +101,8 @@ class Network:
 
     def delay(self, path: Path) -> int:
         """Draw the delay of a single packet, such as a SYN or a reset."""
+        if path.delay:
+            path.hit += 1
         return path.base * self._shape[int(self.random() * 256)] // 1024 + path.delay
 
     def disturbed_arrival(self, path: Path, message: Message | LinkEnd) -> int:
@@ -341,6 +343,7 @@ class Network:
         for link in [link for link in self._links if link.dialer.path in paths or link.dialer.back in paths]:
             self.kill(link, silently=True)
             for end in (link.dialer, link.acceptor):
+                end.back.hit += 1
                 self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
 
     def lose(self, pipe: Pipe, reason: str) -> None:

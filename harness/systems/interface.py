@@ -35,7 +35,7 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
@@ -295,6 +295,7 @@ class Profile:
         title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
         words: Its own words, which reports use: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
         features: What is unusual about its elections.
+        known_limits: The gray faults under which it is known to lose its leader, or to stop serving.
         settings: Settings to record in the `run` op.
         ports: Before a run, the harness checks that they are free on every host, and that peers can reach them.
         clients: How to write and read values.  With None there is no workload, and `durability` is not judged.
@@ -316,6 +317,7 @@ class Profile:
     title: str = ""
     words: Vocabulary = field(default_factory=Vocabulary.of)
     features: Features = field(default_factory=Features)
+    known_limits: Sequence[KnownLimit] = ()
     settings: Mapping[str, Any] = field(default_factory=dict)
     ports: Sequence[ServerPort] = ()
     clients: ClientSpec | None = None

@@ -63,6 +63,11 @@ class ServerClockFault(OnServers):
         if needed and needed not in fault.params:
             raise FaultError("params", f"a {change} of a clock needs {needed}")
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        if params["change"] == STROBE:
+            return {"delay_s": params["period_ms"] / 1000}
+        return {"drift": abs(params["rate"] - 1)} if params["change"] == SKEW else None
+
     def history_fields(self, params: Params) -> dict[str, Any]:
         """Whether the clock runs at the rate of true time while the fault lasts: a jump does not change the rate."""
         return {"runs_ordinarily": params["change"] == JUMP}

@@ -19,5 +19,8 @@ class Corrupt(AtSender):
     drawn = Draw.ALWAYS
     simulation = "PacketLoss"
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"loss": params["percent"] / 100}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((1, 5, 20))}

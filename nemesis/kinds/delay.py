@@ -21,5 +21,8 @@ class Delay(AtSender):
     simulation = "PacketDelay"
     synonyms = ("latency",)
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": (params["delay_ms"] + params.get("jitter_ms", 0)) / 1000}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"delay_ms": log_uniform(rng, 5, 500), "jitter_ms": log_uniform(rng, 1, 100)}

@@ -38,6 +38,9 @@ class DiskSlow(OnServers):
     simulation = "SlowDisk"
     not_attached = "the server's data is on its host's own disk, which is never made slow"
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": params["delay_ms"] / 1000}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
         return _DRAWN.get(variant, {})

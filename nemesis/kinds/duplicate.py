@@ -19,5 +19,8 @@ class Duplicate(AtSender):
     drawn = Draw.ALWAYS
     simulation = "PacketDuplication"
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50))}

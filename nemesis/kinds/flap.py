@@ -36,5 +36,9 @@ class Flap(OnLinks):
     def extra_fields(self, params: Params) -> Request:
         return {"flap": dict(params)}
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        cut_ms = params["cut_ms"]
+        return {"loss": cut_ms / (cut_ms + params["whole_ms"]), "delay_s": cut_ms / 1000}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"cut_ms": log_uniform(rng, 50, 800), "whole_ms": log_uniform(rng, 50, 800)}

@@ -52,6 +52,9 @@ class HostClockFault(OnServers):
         if set(fault.params) != {"change", _PARAM_OF_CHANGE[change]}:
             raise FaultError("params", f"a {change} of a host's clock needs {_PARAM_OF_CHANGE[change]}, and no more")
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"drift": abs(params["rate"] - 1)} if params["change"] == DRIFT else None
+
     def history_fields(self, params: Params) -> dict[str, Any]:
         return {"runs_ordinarily": params["change"] == JUMP}
 

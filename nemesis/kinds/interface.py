@@ -4,6 +4,7 @@ The model.  A `Fault` is data: a line of a schedule.  A `Kind` answers every que
 
     params, check_params        which parameters it takes, and within which bounds
     effect, effects             what it takes from which servers, as plain data for the history
+    size                        how much, so that the checker can tell a small fault from a gray one
     backends                    by what means a host can cause it (`nemesis.kinds.backends`)
     request, requests           what the injectors of the hosts have to do
     simulation                  what the simulator does instead
@@ -338,6 +339,18 @@ class Kind:
         """
         raise NotImplementedError
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        """How much it disturbs each link, clock or disk that it hits.  A small fault excuses nothing.
+
+        Args:
+            params: The fault's parameters.
+
+        Returns:
+            Any of `loss` (a share of the packets), `delay_s` and `drift` (a share of a clock's rate).  None if it is
+            never small.
+        """
+        return None
+
     def history_fields(self, params: Params) -> dict[str, Any]:
         """Extra fields for the values of the fault's ops in the history.
 
@@ -494,7 +507,8 @@ class OnLinks(Kind):
         return "" if "port" in params else self.simulation
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
-        return [{"degraded" if "port" in params else self.effect: grudge}]
+        loses_all = (self.size(params) or {}).get("loss") == 1
+        return [{"degraded" if "port" in params else "drops" if loses_all else self.effect: grudge}]
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
         return list(_reversed(grudge)) if self.at_sender else hosts
@@ -578,3 +592,5 @@ def log_uniform(rng: random.Random, low: float, high: float) -> int:
 PERCENT = Param("share of the packets", 0.01, 100)
 DELAY_MS = Param("how much later each packet comes", 1, 60_000)
 BYTES_PER_S = Param("what one direction of a link carries", 100, 1e9)
+BURST_BYTES = 65_536
+"""A limit of bandwidth counts as the delay of this many bytes: TCP's greatest window without scaling."""

@@ -22,5 +22,8 @@ class PacketLoss(OnLinks):
     def link(self, params: Params) -> dict[str, Any]:
         return {"loss_percent": params["percent"]}
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"loss": params["percent"] / 100}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((2, 5, 10, 20, 40))}

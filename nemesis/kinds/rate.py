@@ -5,7 +5,15 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import BYTES_PER_S, Draw, FaultTemplate, OnLinks, Params, log_uniform
+from onethrone.nemesis.kinds.interface import (
+    BURST_BYTES,
+    BYTES_PER_S,
+    Draw,
+    FaultTemplate,
+    OnLinks,
+    Params,
+    log_uniform,
+)
 
 
 class Rate(OnLinks):
@@ -21,6 +29,9 @@ class Rate(OnLinks):
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"bytes_per_s": params["bytes_per_s"]}
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": BURST_BYTES / params["bytes_per_s"]}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"bytes_per_s": log_uniform(rng, 1_000, 50_000)}

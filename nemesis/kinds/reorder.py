@@ -19,5 +19,8 @@ class Reorder(AtSender):
     drawn = Draw.ALWAYS
     simulation = "PacketReordering"
 
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": params["delay_ms"] / 1000}
+
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50)), "delay_ms": log_uniform(rng, 5, 100)}

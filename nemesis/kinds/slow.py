@@ -5,7 +5,15 @@ from __future__ import annotations
 import random
 
 from onethrone.nemesis.kinds.backends import TBF
-from onethrone.nemesis.kinds.interface import BYTES_PER_S, AtSender, Draw, FaultTemplate, Params, log_uniform
+from onethrone.nemesis.kinds.interface import (
+    BURST_BYTES,
+    BYTES_PER_S,
+    AtSender,
+    Draw,
+    FaultTemplate,
+    Params,
+    log_uniform,
+)
 
 
 class Slow(AtSender):
@@ -19,6 +27,9 @@ class Slow(AtSender):
     simplicity = 9
     drawn = Draw.ALWAYS
     simulation = "SlowLinks"
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": BURST_BYTES / params["bytes_per_s"]}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"bytes_per_s": log_uniform(rng, 300, 20_000)}

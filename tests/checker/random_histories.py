@@ -27,6 +27,8 @@ LOSING_SYNCS = 0.15
 """Part of the histories in which faults make a disk lose synced data."""
 READ = 0.5
 """Part of the histories with more readers, most of whose systems claim linearizable reads."""
+SIZED = 0.7
+"""Part of the histories from after `gray-failures`, whose faults have sizes and meet packets or not."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -74,6 +76,8 @@ def random_history(seed: int) -> RandomHistory:
         ops = with_lost_syncs(ops, rng)
     if (readers_rng := random.Random(f"{seed} readers")).random() < READ:
         ops = with_readers(ops, run.hosts, readers_rng)
+    if (sizes_rng := random.Random(f"{seed} sizes")).random() < SIZED:
+        ops = with_sizes(ops, sizes_rng)
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts and groups is refused.
@@ -155,6 +159,29 @@ def with_lost_syncs(ops: list[Value], rng: random.Random) -> list[Value]:
             if answer and (op["type"], op["value"]["step"]) == ("ok", "start"):
                 op["type"] = answer
     return copies
+
+
+def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
+    """The same run, in which faults are small, gray or idle, and the system may have known limits."""
+    sizes: list[Value | None] = [None, {}, {"loss": 0.001}, {"loss": 0.5}, {"delay_s": 0.015}, {"drift": 0.06}]
+    limits = [
+        {"kind": kind, "role": role, **({"shape": "link"} if kind in ("partition", "loss") else {})}
+        for kind in ("partition", "loss", "clock", "disk")
+        for role in ("leader", "follower")
+        if rng.random() < 0.3
+    ]
+    sized = [{**ops[0], "value": ops[0]["value"] | {"known_limits": limits}}]
+    fields: dict[str, Value] = {}
+    for op in ops[1:]:
+        more: Value = {}
+        if op["process"] == "nemesis":
+            shape = {"shape": rng.choice(("link", "link", "isolate"))} if op["f"] in ("partition", "loss") else {}
+            drawn = {"size": rng.choice(sizes), "targets": [rng.choice(list(ops[0]["value"]["ensemble"]))], **shape}
+            more = fields.setdefault(op["value"]["fault"], drawn)
+            if op["value"]["step"] == "stop" and "evidence" in op["value"]:
+                more = more | {"evidence": {"n1": {"packets": rng.choice((0, 3, 3, 3))}}}
+        sized.append({**op, "value": op["value"] | more} if more else op)
+    return sized
 
 
 def with_readers(ops: list[Value], hosts: list[str], rng: random.Random) -> list[Value]:

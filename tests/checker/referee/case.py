@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
+from itertools import accumulate
 
 from tests.checker.referee.cluster import (
+    FOREVER,
     REPORTS,
     Ensemble,
+    Interval,
     Period,
     Snapshot,
     Value,
@@ -89,9 +92,17 @@ class Case:
 
     @cached_property
     def detection(self) -> float:
-        settings = self.value["settings"]
-        default_ms = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) or 1000
-        return self.bound("detection_s", 0, default_ms)
+        return round(self.ensemble.detection_s * 1e9)
+
+    def grown(self, bound: float, time: Interval) -> float:
+        """A bound, and the most that the small faults of some instant of this time can add."""
+        begins = list(accumulate((op["time"] for op in self.sorted), max))
+        added = [0.0]
+        for snapshot, begin, end in zip(self.snapshots, begins, [*begins[1:], FOREVER], strict=True):
+            if snapshot.faults.small and begin <= time[1] and time[0] < end:
+                most = {name: max(size[name] for size in snapshot.faults.small) for name in snapshot.faults.small[0]}
+                added.append(round(1e9 * (most["loss"] > 0) + 20e9 * most["delay_s"] + most["drift"] * bound))
+        return bound + max(added)
 
     @cached_property
     def reported_by(self) -> dict[str, list[Value]]:

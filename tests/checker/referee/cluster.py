@@ -94,9 +94,27 @@ def keys(ops: list[Value]) -> list[int]:
     return sort_keys
 
 
+def without_idle_links(ops: list[Value]) -> list[Value]:
+    """The same ops.  But a fault that has met no packet within 100 s has no effects on links, and is marked `idle`."""
+    ops = list(ops)
+    starts: dict[str, list[int]] = {}
+    for n, op in enumerate(ops):
+        value = fields_of(op)
+        if op["process"] == "nemesis" and any(effect[0] in LINKS for effect in effects_of(value) or ()):
+            starts.setdefault(value["fault"], []).append(n)
+        elif is_stopped(op) and (places := starts.pop(value["fault"], None)):
+            counts = [shown.get("packets") for shown in (value.get("evidence") or {}).values() if type(shown) is dict]
+            is_idle = counts and counts == [0] * len(value["evidence"])
+            for place in places if is_idle and op["time"] - ops[places[0]]["time"] < 100 * 10**9 else ():
+                step = ops[place]["value"]
+                effects = [{kind: of for kind, of in one.items() if kind not in LINKS} for one in step["effects"]]
+                ops[place] = {**ops[place], "idle": True, "value": {**step, "effects": effects}}
+    return ops
+
+
 def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
     """The sorted ops in the order in which they count, and the processes of those that were late."""
-    mine = [op for op in ops if is_sorted(op)]
+    mine = [op for op in without_idle_links(ops) if is_sorted(op)]
     waiting: list[tuple[int, int]] = []  # the key and the place of each op, the next one first
     passed: list[tuple[int, int]] = []
     late = set()
@@ -132,6 +150,9 @@ class Ensemble:
     followers_report: bool
     complete_reports: bool
     boot_ns: int
+    detection_s: float
+    gradual: tuple[str, ...]
+    """The effects that can be small."""
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -146,6 +167,9 @@ class Ensemble:
         if quorum["kind"] == "hierarchical":
             groups = quorum["groups"].values()
             weights = {int(sid): weight for sid, weight in (quorum.get("weights") or {}).items()}
+        settings, detection_s = run["settings"], (run.get("bounds") or {}).get("detection_s")
+        if detection_s is None:
+            detection_s = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) / 1000 or 1
         voting = {sids[voter] for voter in voters}
         return cls(
             sids,
@@ -155,6 +179,8 @@ class Ensemble:
             "convergence" not in (run.get("unjudged") or ()),
             run.get("complete_reports") is not False,
             15 * 10**9 if (boot_s := (run.get("bounds") or {}).get("boot_s")) is None else round(boot_s * 1e9),
+            detection_s,
+            ("degraded", "disk") if run.get("lease") else ("degraded", "disk", "clock"),
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -190,6 +216,7 @@ class Fault:
     invoked: Effects = ANYTHING  # E of that invoke
     healed_by: frozenset[str] = frozenset()  # the hosts that healed it since then
     verified: bool = False  # the last `ok` of its start has evidence
+    first: Value = field(default_factory=dict, compare=False)  # its first op; empty once it is over
 
     def started(self, host: str) -> Fault:
         down = {("down", host)}
@@ -211,13 +238,27 @@ class Fault:
 class Faults(dict[str, Fault]):
     """Those of a snapshot, by name, and their effects together; nobody changes them."""
 
-    def __init__(self, faults: dict[str, Fault]) -> None:
+    def __init__(self, faults: dict[str, Fault], ensemble: Ensemble) -> None:
         super().__init__(faults)
-        self.possible = NOTHING.union(*(fault.possible for fault in faults.values()))
-        self.sure = NOTHING.union(*(fault.sure for fault in faults.values()))
-        self.verified = NOTHING.union(*(fault.sure for fault in faults.values() if fault.verified))
-        self.ours = self.verified.union(*(fault.possible for fault in faults.values() if fault.under_way))
+        self.possible, self.small = summed([(fault.possible, fault) for fault in faults.values()], ensemble)
+        self.sure, _ = summed([(fault.sure, fault) for fault in faults.values()], ensemble)
+        self.verified, _ = summed([(fault.sure, fault) for fault in faults.values() if fault.verified], ensemble)
+        self.ours = self.verified.union(*(x.possible & self.possible for x in faults.values() if x.under_way))
         self.under_way = any(fault.under_way for fault in faults.values())
+
+
+def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Effects, list[dict[str, float]]]:
+    """The effects that are not small, and the size of each that is."""
+    large, small = set(), []
+    for effect in NOTHING.union(*(effects for effects, _ in faults)):
+        sizes = [fields_of(fault.first).get("size") for effects, fault in faults if effect in effects]
+        limits = {"loss": 0.02 * min(1, ensemble.detection_s), "delay_s": ensemble.detection_s / 10, "drift": 0.1}
+        total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in limits}
+        if effect[0] in ensemble.gradual and None not in sizes and all(total[n] <= limits[n] + 1e-12 for n in limits):
+            small.append(total)
+        else:
+            large.add(effect)
+    return frozenset(large), small
 
 
 def impairs(effects: Effects, host: str) -> bool:
@@ -577,18 +618,21 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
     if op["process"] == "nemesis" and op["value"]["step"] == "arm":
         return last
     faults, runs, states = last.faults, dict(last.runs), dict(last.states)
-    host, f, value, phase = op["process"], op["f"], fields_of(op), last.phase
+    host, f, value, phase, ensemble = op["process"], op["f"], fields_of(op), last.phase, last.situation.ensemble
     if host == "nemesis":
         name = value["fault"]
-        faults = Faults({**faults, name: healed_again(op, after(op, faults.get(name, Fault())), heals)})
+        before = faults.get(name, Fault())
+        fault = healed_again(op, after(op, before), heals)
+        is_over = is_stopped(op) or (op["type"], value["step"], fault.possible) == ("fail", "start", NOTHING)
+        faults = Faults({**faults, name: replace(fault, first={} if is_over else before.first or op)}, ensemble)
     elif f == "phase":
         phase = {"core": "majority", "all": "everyone"}.get(value["phase"], value["phase"])
     elif f == "healed":
         named = value.get("faults")
-        faults = Faults({n: x.healed(host) if named is None or n in named else x for n, x in faults.items()})
+        faults = Faults({n: x.healed(host) if named is None or n in named else x for n, x in faults.items()}, ensemble)
     elif f == "started":
         runs[host], states[host] = True, None
-        faults = Faults({n: x.started(host) for n, x in faults.items()})
+        faults = Faults({n: x.started(host) for n, x in faults.items()}, ensemble)
     elif f == "state":
         runs[host] = True if runs[host] is None else runs[host]
         states[host] = value if runs[host] else None
@@ -613,7 +657,7 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
         if ("down", server) not in faults.sure
         if reported[server]["f"] == "state" and latest(reported[server]) >= earliest(released[server])
     )
-    ensemble, up = last.situation.ensemble, known | crashed | maybe_restarted
+    up = known | crashed | maybe_restarted
     situation = remembered(
         situations, Situation(ensemble, faults.possible, faults.sure, runs, known, maybe_restarted, data.recovering)
     )
@@ -634,7 +678,7 @@ def snapshots(sorted_ops: list[Value], ensemble: Ensemble) -> list[Snapshot]:
     """The cluster state after each op."""
     nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset())
     snapshot = Snapshot(
-        None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody
+        None, Faults({}, ensemble), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody
     )
     situations: Situations = {}
     heals: list[Value] = []

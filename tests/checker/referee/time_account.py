@@ -72,6 +72,7 @@ class Stretch:
 
 def explains(case: Case, stretch: Stretch, bound: float) -> bool:
     time = (stretch.time[0], min(stretch.time[1], case.known_until()))
+    bound = case.grown(bound, time)
     if length([time]) <= bound:
         return True
     periods = [period for period in case.periods if period.host in stretch.hosts]

@@ -57,7 +57,7 @@ def is_verified_start(op: Value) -> bool:
 def is_incomplete(run: Case) -> bool:
     """Whether no fault was verified, or something is missing."""
     return (
-        not any(map(is_verified_start, run.ops))
+        not any(is_verified_start(op) and (has_lease(run.ops) or "idle" not in op) for op in run.sorted)
         or run.end is None
         or run.end.get("complete", True) is False
         or bool(run.events_missing)
