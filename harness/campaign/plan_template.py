@@ -103,7 +103,7 @@ max_notification_interval_ms = 1000
 # servers = [5]
 # system = {{ onethrone = {{ tick_ms = 300 }} }}
 # ensemble = {{ observers = ["n5"] }}
-# workload = {{ workers = 3, rate_per_s = 10.0 }}             # what clients do; the rate of all together
+# workload = {{ workers = 3, rate_per_s = 50.0 }}             # what clients do; the rate of all together
 # bounds = {{ convergence_s = 0.0, stepping_down_s = 0.0 }}   # seconds; 0 is the bound that the system claims
 #
 # [[targets]]                                                  # a planted bug, to test the harness itself

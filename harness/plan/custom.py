@@ -41,6 +41,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
 from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 from onethrone.harness.workloads.endpoints import Endpoint
+from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S
 
 Kind = Literal["promise", "workload"]
 
@@ -91,7 +92,7 @@ def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: Custo
         operations,
         seed=plan.seed,
         workers=table.workers,
-        rate_per_s=table.rate_per_s,
+        rate_per_s=table.rate_per_s or GENTLE_RATE_PER_S,
         deadline_s=table.deadline_s or 2.0,
     )
 

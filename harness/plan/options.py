@@ -99,8 +99,8 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What clients do."""
 
     workers: Annotated[int, Meta(gt=0, le=MAX_WORKERS)] = 3
-    rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] = 10.0
-    """Operations a second, of all workers together."""
+    rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
+    """Operations a second, of all clients together.  None: it depends on the clients (`ClientSpec.lightweight`)."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
     """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
     client: str | None = None
@@ -245,6 +245,15 @@ class RunOptions(TypedDict, total=False):
             "FILE.py:CLASS",
             key="workload.client",
             data=_INSTALLED_NAME,
+        ),
+    ]
+    rate: Annotated[
+        float,
+        Meta(ge=0.001, le=MAX_RATE_PER_S),
+        Flag(
+            "Let the clients do N operations a second in all, half of them writes. Default: 20 writes, and 12 reads on "
+            "each server; 10 operations for attached clusters, system files and your own workload.",
+            key="workload.rate_per_s",
         ),
     ]
     results: Annotated[StrPath, Flag("The folder that holds all runs.")]

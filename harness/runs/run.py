@@ -82,7 +82,7 @@ from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
-from onethrone.harness.workloads.registers import UnusableClients, Workload
+from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
 from onethrone.nemesis import lease_storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
@@ -696,6 +696,7 @@ class Phases:
         clients = self.system.profile().clients
         if clients is None or not self.plan.workload.is_default:
             return None
+        is_brisk = clients.lightweight and not self.plan.attach.enabled
         return Workload(
             self.names,
             clients.sessions,
@@ -703,7 +704,7 @@ class Phases:
             self.recorder,
             self.recorder.now,
             workers=self.plan.workload.workers,
-            rate_per_s=self.plan.workload.rate_per_s,
+            rate_per_s=self.plan.workload.rate_per_s or (None if is_brisk else GENTLE_RATE_PER_S),
             deadline_s=self.plan.workload.deadline_s or 2.0,
             seed=self.plan.seed,
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,

@@ -259,12 +259,15 @@ class ClientSpec:
         read_mode: What the system calls the way in which they read, such as "serializable".  Reports show it.
         leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the leader's
             final read is enough for `durability`.
+        lightweight: Whether an operation costs the machine little, as one request on an open connection does.  By
+            default such clients write 20 times a second, and read 12 times on each server.  Others do 10 operations.
     """
 
     sessions: Clients
     _: KW_ONLY
     read_mode: str = ""
     leader_reads: bool = False
+    lightweight: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)

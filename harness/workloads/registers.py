@@ -1,13 +1,15 @@
 """The register workload: clients write unique values, and look for them where they are most likely to be missing.
 
-The model.  Each client is a thread with one session on one server.  The system's plug-in decides how a value is written
-and read (`harness.workloads.interface.Clients`).  Half of the operations are writes.
+The model.  Each client is a thread with one session on one server, which it never leaves.  The system's plug-in decides
+how a value is written and read (`harness.workloads.interface.Clients`).
 
-*   A *writer* writes the next unused integer.  It moves to another server when a write is not acknowledged,
-    and slows down while all servers refuse.
-*   The *scout* writes one value through each new leader, at once, while the writers may still wait for the old one.
-*   Each server has a *reader*, which never leaves it.  When its turn has come, it waits for the next value to be
-    committed, and asks for that.  Sometimes it then asks for an older value, or for one whose write is undecided.
+*   Each server has a *writer*, or several.  Turns to write come at even intervals, and go to the writers that are free,
+    so those that wait for a lost server leave no gap.  A writer whose write is not acknowledged tries again: soon while
+    no server commits anything, and ever more rarely while others do.
+*   Each server has a *scout*, which writes at once when its server is elected.  It then takes turns until a writer is
+    back, since they may all wait for the old leader until their deadline.
+*   Each server has a *reader*.  When its turn has come, it waits for the next value to be committed, and asks for that.
+    Sometimes it then asks for an older value, or for one whose write is undecided.
 
 A reader does not give up on a paused server, and does not ask a paused leader until it has been replaced:
 
@@ -51,21 +53,31 @@ from onethrone.harness.workloads.operations import NO_SESSION, Caller, Commit, O
 
 LOG = logging.getLogger("onethrone.workload")
 
+GENTLE_RATE_PER_S = 10.0
+"""The default rate of clients that may be costly, and on servers that are somebody else's."""
+BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 12.0
+"""The default pace of lightweight clients: writes in all, and reads on each server.  Every 100 ms then hold a write,
+and most hold a read on each server (tests/benchmarks/test_clients.py)."""
+BRISK_VALUES_MAX = 20_000
+"""After this many values, about 17 minutes, the pace falls to `GENTLE_RATE_PER_S`: servers keep every value, and the
+history grows by 45 MB an hour."""
 RECONNECT_PAUSE_S = 0.2
-"""Seconds between a client's attempts to open a session, and between the scout's attempts to write."""
+"""Seconds between a client's attempts to open a session, and minimum seconds between tries of a write that fails."""
+RETRY_TURNS = 2.5
+"""At a low rate, the tries of a write that fails are this many turns apart: 0.5 s at `GENTLE_RATE_PER_S`."""
+REST_S_MAX = 8.0
+"""Maximum number of seconds between a writer's tries, while its server fails and others commit values."""
 RECENT = 200
 """A reader's second read picks one of this many most recent values."""
 SECOND_READS = 0.5
 """The share of a reader's turns that have a second read."""
 REFUSED_TURNS = 3
 """A reader waits this many times as long after a refusal, since some followers refuse every read."""
-BACKOFF_TURNS_MAX = 5
-"""While every server refuses, a writer slows down by up to this factor."""
 PAUSED_READ_S = 120.0
 """Maximum number of seconds that a read waits for a paused server."""
 LEADER_POLL_S = 0.05
 SCOUT_S = 5.0
-"""Maximum number of seconds for which the scout tries one leader."""
+"""Maximum number of seconds for which a scout writes after an election."""
 CLIENT_START_S, CLIENT_RETRY_S = 60.0, 5.0
 """Maximum number of seconds that a run waits for clients that are starting, and for clients that fail to."""
 
@@ -82,7 +94,8 @@ class Workload:
 
     Args:
         now: Gives nanoseconds since the run began, on the controller's clock.
-        workers: The number of writers.
+        workers: The number of writers.  Each server gets one, even if that makes more.
+        rate_per_s: Operations a second, of all clients together; half are writes.  None: the brisk pace.
         leader: Gives the host that was elected last, if that is known and it still leads.
         is_paused: Whether a fault may be pausing the server on a host.
     """
@@ -96,7 +109,7 @@ class Workload:
         now: Callable[[], int],
         *,
         workers: int = 3,
-        rate_per_s: float = 10.0,
+        rate_per_s: float | None = GENTLE_RATE_PER_S,
         deadline_s: float = 2.0,
         seed: int = 0,
         leader: Callable[[], str | None] = lambda: None,
@@ -114,7 +127,11 @@ class Workload:
         self._news = threading.Condition()
         self._newest: Commit | None = None
         self._scouted = 0
-        """Number of values that the scout has written.  Each is read at once, out of turn."""
+        """Number of leaders through which a scout has written.  The first value of each is read at once."""
+        self._written = 0
+        """Number of the writers' writes that were acknowledged."""
+        self._next_turn = 0.0
+        """When the first turn to write is due that nobody has taken, by `time.monotonic`."""
         self._workers = workers
         self._rate_per_s = rate_per_s
         self._readers: list[_Reader] = []
@@ -141,12 +158,10 @@ class Workload:
 
     def start(self) -> None:
         """Start the clients, and return immediately.  After `stop`, new clients go on with the next value."""
-        self._stop = threading.Event()
-        workers, each_per_s = self._workers, self._rate_per_s / 2
-        read_period_s = (1 + SECOND_READS) * len(self._hosts) / each_per_s
-        writers = [_Writer(self, number, workers / each_per_s, number / each_per_s) for number in range(workers)]
-        self._readers = [_Reader(self, host, read_period_s) for host in self._hosts]
-        self._threads = [*writers, *self._readers, _Scout(self, "scout", self._hosts[0])]
+        self._stop, self._next_turn, hosts = threading.Event(), 0.0, self._hosts
+        writers = [_Writer(self, f"writer-{n}", hosts[n % len(hosts)]) for n in range(max(self._workers, len(hosts)))]
+        self._readers = [_Reader(self, host) for host in hosts]
+        self._threads = [*writers, *self._readers, *(_Scout(self, f"scout-{host}", host) for host in hosts)]
         for client in self._threads:
             client.thread.start()
 
@@ -173,6 +188,21 @@ class Workload:
         hosts = [host for host in self._hosts if host not in without]
         reads = FinalReads(hosts, self._operations, self._session, self._leader(), leader_reads=leader_reads)
         return reads.run(deadline_s)
+
+    def _periods_s(self) -> tuple[float, float]:
+        """Seconds between the turns of all writers, and between those of one reader."""
+        if self._rate_per_s is None and self._operations.last_value < BRISK_VALUES_MAX:
+            return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
+        period_s = 2 / (self._rate_per_s or GENTLE_RATE_PER_S)
+        return period_s, (1 + SECOND_READS) * len(self._hosts) * period_s
+
+    def _take_turn(self) -> float:
+        """Reserve the next turn to write, and return the seconds until it.  Turns that nobody took are not made up."""
+        with self._news:
+            now = time.monotonic()
+            due = max(self._next_turn, now)
+            self._next_turn = due + self._periods_s()[0]
+        return due - now
 
     def _session(self, host: str) -> RegisterClient:
         return self._clients.connect(lambda port: self._connect(host, port), self._deadline_s)
@@ -227,14 +257,13 @@ class _ClientThread:
         raise NotImplementedError
 
     def _caller(self, deadline_s: float) -> Caller | None:
-        """Opens a session if there is none.  None if that fails, after a pause, or if the workload is to stop."""
+        """Opens a session if there is none.  None if that fails, or if the workload is to stop."""
         try:
             if self._client is None:
                 self._client = self._workload._clients.connect(self._connect, deadline_s)
         except NO_SESSION as error:
             LOG.debug("%s: no session on %s: %s", self.thread.name, self._host, error)
             self._drop_session()
-            self._stop.wait(RECONNECT_PAUSE_S)
             return None
         return None if self._stop.is_set() else Caller(self._process, self._host, self._client)
 
@@ -256,85 +285,80 @@ class _ClientThread:
 
 
 class _Writer(_ClientThread):
-    """Writers take turns at even intervals, and move in different directions, so that a fault does not bunch them."""
-
-    def __init__(self, workload: Workload, number: int, period_s: float, offset_s: float) -> None:
-        super().__init__(workload, f"writer-{number}", workload._hosts[number % len(workload._hosts)])
-        self._period_s = period_s
-        self._offset_s = offset_s
-        self._step = -1 if number % 2 else 1
-        self._newest_at_move: Commit | None = None
-
     def _work(self) -> None:
-        refusals = 0
-        due = first = time.monotonic() + self._offset_s
-        while not self._stop.wait(max(0.0, due - time.monotonic())):
-            caller = self._caller(self._workload._deadline_s)
-            if caller is None:
-                self._move(refused=False)
-                continue
-            due = first + ((time.monotonic() - first) // self._period_s + 1) * self._period_s
-            outcome = self._operations.write(caller)[0]
-            self._finish(caller, outcome)
-            refusals = refusals + 1 if outcome == "fail" else 0
-            if refusals:
-                self._back_off(min(refusals, BACKOFF_TURNS_MAX) * self._period_s)
-            if outcome != "ok":
-                self._move(refused=outcome == "fail")
-
-    def _back_off(self, wait_s: float) -> None:
-        """Wait after a refusal, but only until some server has committed a value."""
         workload = self._workload
-        with workload._news:
-            workload._news.wait_for(lambda: self._stop.is_set() or workload._newest is not self._newest_at_move, wait_s)
+        while not self._stop.wait(workload._take_turn()):
+            if self._write_until_acknowledged():
+                with workload._news:
+                    workload._written += 1
 
-    def _move(self, *, refused: bool) -> None:
-        """Go to the next server.  After a refusal, prefer one that has committed a value since the last move."""
-        hosts, newest = self._workload._hosts, self._workload._newest
-        self._drop_session()
-        if refused and newest is not None and newest is not self._newest_at_move and newest.host != self._host:
-            self._host = newest.host
-        else:
-            self._host = hosts[(hosts.index(self._host) + self._step) % len(hosts)]
-        self._newest_at_move = newest
-
-
-class _Scout(_ClientThread):
-    def _work(self) -> None:
-        known, until = self._workload._leader(), 0.0
-        while not self._stop.wait(LEADER_POLL_S):
-            leader = self._workload._leader()
-            if leader is not None and leader != known:
-                self._drop_session()
-                self._host, until = leader, time.monotonic() + SCOUT_S
-            known = leader
-            if time.monotonic() >= until or self._write():
-                self._drop_session()
-                until = 0.0
+    def _write_until_acknowledged(self) -> bool:
+        """Only the first try has a turn, so a server that fails takes none from the others.  False: it is to stop."""
+        workload, rest_s = self._workload, 0.0
+        while not self._stop.is_set():
+            began, newest = time.monotonic(), workload._newest
+            if self._write():
+                return True
+            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * workload._periods_s()[0])
+            self._stop.wait(max(0.0, began + retry_s - time.monotonic()))
+            rest_s = 0.0 if workload._newest is newest else min(2 * rest_s + retry_s, REST_S_MAX)
+            while workload._newest is not newest and time.monotonic() < began + rest_s and not self._stop.is_set():
+                newest = workload._newest
+                self._stop.wait(retry_s)
+        return False
 
     def _write(self) -> bool:
+        """Try once, and return whether the write was acknowledged."""
         caller = self._caller(self._workload._deadline_s)
         if caller is None:
             return False
         outcome = self._operations.write(caller)[0]
         self._finish(caller, outcome)
-        if outcome != "ok":
-            self._stop.wait(RECONNECT_PAUSE_S)
-            return False
-        with self._workload._news:
-            self._workload._scouted += 1
-            self._workload._news.notify_all()
-        return True
+        return outcome == "ok"
+
+
+class _Scout(_Writer):
+    def _work(self) -> None:
+        led = self._leads()
+        while not self._stop.wait(LEADER_POLL_S):
+            leads = self._leads()
+            if leads and not led:
+                self._stand_in()
+                self._drop_session()
+            led = leads and self._leads()
+
+    def _leads(self) -> bool:
+        return self._workload._leader() == self._host
+
+    def _stand_in(self) -> None:
+        """Write through a new leader, until a writer has done so as well."""
+        workload, until = self._workload, time.monotonic() + SCOUT_S
+        written: int | None = None
+        while self._leads() and time.monotonic() < until and written in (None, workload._written):
+            if not self._write():
+                pause_s = RECONNECT_PAUSE_S
+            else:
+                if written is None:
+                    with workload._news:
+                        written = workload._written
+                        workload._scouted += 1
+                        workload._news.notify_all()
+                pause_s = workload._take_turn()
+            if self._stop.wait(min(pause_s, until - time.monotonic())):
+                return
 
 
 class _Reader(_ClientThread):
-    def __init__(self, workload: Workload, host: str, period_s: float) -> None:
+    def __init__(self, workload: Workload, host: str) -> None:
         super().__init__(workload, f"reader-{host}", host)
-        self._period_s = period_s
         self._scouted = 0
         self._overdue_at: float | None = None
         """When the read in progress may be abandoned, by `time.monotonic`."""
         self._abandoned = False
+
+    @property
+    def _period_s(self) -> float:
+        return self._workload._periods_s()[1]
 
     def abandon_if_overdue(self) -> None:
         """Give up the read in progress, to make room for one of a newer value.  Any thread may call this."""
@@ -352,6 +376,8 @@ class _Reader(_ClientThread):
         due = time.monotonic()
         while not self._stop.is_set():
             caller = self._caller(PAUSED_READ_S)
+            if caller is None:
+                self._stop.wait(RECONNECT_PAUSE_S)
             if caller is None or (commit := self._await_turn(due)) is None:
                 continue
             outcome = self._read(caller, commit.value)

@@ -247,7 +247,7 @@ _RUN: dict[str, list[str] | None] = {
     "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--heal-after": ["30s"],
     "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
     "--never": ["n1"], "--set": ["tick_ms=100", "flags=-Xmx1g -Da='b c'", "config=snapCount=9\na : \\u0041"],
-    "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
+    "--rate": ["50"], "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
 }  # fmt: skip
 
 

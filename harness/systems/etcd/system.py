@@ -112,7 +112,7 @@ class Etcd:
                 run_s=run_length_s(claims, 2 * election_s),
             ),
             words=RAFT,
-            clients=ClientSpec(sessions, read_mode=settings.reads),
+            clients=ClientSpec(sessions, read_mode=settings.reads, lightweight=True),
             settings={
                 "heartbeat_ms": settings.heartbeat_ms,
                 "election_ms": settings.election_ms,

@@ -129,7 +129,9 @@ class Nats:
             ),
             words=RAFT,
             features=Features(many_leaders=True, one_group={"streams": 1}),
-            clients=ClientSpec(NatsClients(settings.client_port, settings.streams), read_mode="leader"),
+            clients=ClientSpec(
+                NatsClients(settings.client_port, settings.streams), read_mode="leader", lightweight=True
+            ),
             settings={
                 "streams": settings.streams,
                 "version": settings.version,

@@ -42,7 +42,8 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
     @property
     def clients(self) -> ClientSpec:
         """How clients write to the servers, and read from them."""
-        return ClientSpec(ZooKeeperClients(self.client_port, sync=self.reads == "sync"), read_mode=self.reads)
+        sessions = ZooKeeperClients(self.client_port, sync=self.reads == "sync")
+        return ClientSpec(sessions, read_mode=self.reads, lightweight=True)
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:

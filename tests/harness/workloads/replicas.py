@@ -21,6 +21,10 @@ class Replicas:
         """The servers that get no new values."""
         self.silent: set[str] = set()
         """The servers that answer nothing for now."""
+        self.forwarding = False
+        """Whether a write through any server waits for as long as the leader of its time is silent."""
+        self.forwarded: list[str] = []
+        """The servers through which a write has waited so."""
         self.listing: Callable[[str], set[int]] = lambda host: self.copies[host]
 
     def connect(self, connect: Connect, deadline_s: float) -> Session:
@@ -36,22 +40,26 @@ class Session:
     def usable(self) -> bool:
         return not self._closed.is_set()
 
-    def _await_server(self) -> None:
+    def _await_server(self, host: str) -> None:
         deadline = time.monotonic() + self._deadline_s
-        while self._host in self._replicas.silent:
+        while host in self._replicas.silent:
             if self._closed.wait(0.002) or time.monotonic() > deadline:
                 self.close()
                 raise OutcomeUnknown("no answer")
 
     def write(self, value: int) -> None:
-        self._await_server()
+        leader = self._replicas.leader
+        if self._replicas.forwarding and leader in self._replicas.silent:
+            self._replicas.forwarded.append(self._host)
+            self._await_server(leader)
+        self._await_server(self._host)
         if self._host != self._replicas.leader:
             raise OperationFailed("not the leader")
         for host in {*HOSTS} - self._replicas.behind:
             self._replicas.copies[host].add(value)
 
     def read(self, value: int) -> int | None:
-        self._await_server()
+        self._await_server(self._host)
         return value if value in self._replicas.copies[self._host] else None
 
     def read_all(self, deadline_s: float) -> set[int]:

@@ -47,8 +47,8 @@ class Kept:
     abort = close
 
 
-def workload(clients: Kept, history: Writer) -> Workload:
-    return Workload(["n1", "n2"], clients, lambda *_: None, history, time.monotonic_ns, rate_per_s=500)  # type: ignore[arg-type]
+def workload(clients: Kept, history: Writer, rate_per_s: float | None = 500) -> Workload:
+    return Workload(["n1", "n2"], clients, lambda *_: None, history, time.monotonic_ns, rate_per_s=rate_per_s)  # type: ignore[arg-type]
 
 
 def until(what: Callable[[], object]) -> None:
@@ -143,38 +143,77 @@ def ops_of(folder: Path, f: str, kind: str, server: str) -> list[Op]:
     return [op for op in read(folder / "history.jsonl") if (op.f, op.type, op.server) == (f, kind, server)]
 
 
-def test_writers_leave_servers_that_refuse(tmp_path: Path) -> None:
+def unanswered(folder: Path, f: str, host: str) -> int:
+    ops = [op.type for op in read(folder / "history.jsonl") if (op.f, op.server) == (f, host)]
+    return 2 * ops.count("invoke") - len(ops)
+
+
+def test_writers_back_off_from_servers_that_refuse_while_another_acknowledges(tmp_path: Path) -> None:
+    with working(Replicas(), tmp_path):
+        until(lambda: len(ops_of(tmp_path, "create", "fail", "n2")) >= 4)
+    tries = ops_of(tmp_path, "create", "invoke", "n2")
+    assert tries[3].time - tries[2].time > 2 * registers.RECONNECT_PAUSE_S * 1e9
+
+
+def test_writers_keep_trying_every_server_during_an_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also a single writer, which has backed off for good before."""
+    monkeypatch.setattr(registers, "RECONNECT_PAUSE_S", 0.001)
+    monkeypatch.setattr(registers, "REST_S_MAX", 3600.0)
     replicas = Replicas()
-    with working(replicas, tmp_path) as work:
+    with working(replicas, tmp_path, workers=1):
+        until(lambda: len(ops_of(tmp_path, "create", "fail", "n2")) >= 5)
+        replicas.leader = ""
+        until(lambda: all(len(ops_of(tmp_path, "create", "fail", host)) > 30 for host in HOSTS))
         replicas.leader = "n3"
-        until(lambda: len(ops_of(tmp_path, "create", "ok", "n3")) > 30)
-    assert work.counts["create"]["fail"] <= 15
+        until(lambda: len(ops_of(tmp_path, "create", "ok", "n3")) > 10)
+
+
+def test_a_scout_stands_in_while_all_writers_wait_for_the_old_leader(tmp_path: Path) -> None:
+    replicas = Replicas()
+    with working(replicas, tmp_path, deadline_s=60, leader=lambda: replicas.leader):
+        replicas.forwarding = True
+        replicas.silent = {"n1"}
+        until(lambda: len(replicas.forwarded) == 3)
+        replicas.leader = "n2"
+        until(lambda: len(ops_of(tmp_path, "create", "ok", "n2")) > 10)
+        assert len(replicas.forwarded) == 3
 
 
 def test_a_read_of_the_new_leaders_first_value_waits_at_the_paused_leader(tmp_path: Path) -> None:
     """The writers hang at the old leader, so only the scout can write that value."""
     replicas, paused = Replicas(), set[str]()
-
-    def unanswered(f: str, host: str) -> int:
-        return len(ops_of(tmp_path, f, "invoke", host)) - sum(
-            len(ops_of(tmp_path, f, end, host)) for end in ("ok", "fail")
-        )
-
     with working(
         replicas, tmp_path, deadline_s=60, leader=lambda: replicas.leader, is_paused=paused.__contains__
     ) as work:
         paused.add("n1")
         written = work.counts["create"]["ok"]
-        until(lambda: work.counts["create"]["ok"] > written + 20 and not unanswered("read", "n1"))
-        replicas.silent, replicas.behind = {"n1"}, {"n1"}
-        until(lambda: unanswered("create", "n1") == 3)
+        until(lambda: work.counts["create"]["ok"] > written + 20 and not unanswered(tmp_path, "read", "n1"))
+        replicas.forwarding, replicas.silent, replicas.behind = True, {"n1"}, {"n1"}
+        until(lambda: len(replicas.forwarded) == 3)
         replicas.leader = "n2"
-        until(lambda: unanswered("read", "n1"))
-        (write,) = ops_of(tmp_path, "create", "ok", "n2")
+        until(lambda: unanswered(tmp_path, "read", "n1"))
         invoke = ops_of(tmp_path, "read", "invoke", "n1")[-1]
-        assert (invoke.value, invoke.time > write.time) == ([write.value, None], True)
+        (write,) = [op for op in ops_of(tmp_path, "create", "ok", "n2") if op.value == invoke.value[0]]
+        assert invoke.time > write.time
         replicas.silent = set()
         until(lambda: [write.value, None] in [op.value for op in ops_of(tmp_path, "read", "ok", "n1")])
+
+
+def test_the_default_pace_falls_in_a_long_run_but_a_given_rate_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registers, "BRISK_VALUES_MAX", 2)
+    monkeypatch.setattr(registers, "GENTLE_RATE_PER_S", 1e-3)
+    with working(Replicas(), tmp_path):
+        pass
+    with Writer(tmp_path / "default.jsonl") as history:
+        work = workload(Kept(), history, rate_per_s=None)
+        assert work._take_turn() == 0
+        assert work._take_turn() <= 0.05
+        work.start()
+        until(lambda: work.counts["create"]["ok"] >= 2)
+        assert work.stop()
+        assert work._take_turn() + work._take_turn() > 1000
 
 
 def test_a_read_outlasts_its_deadline_only_at_a_paused_server(tmp_path: Path) -> None:
