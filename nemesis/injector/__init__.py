@@ -7,7 +7,7 @@ itself is killed.
 
     controller ==SSH==> attach (relay) --Unix socket--> serve  (daemon)  --pipe--> watchdog
                                                            |-- nft -i
-                                                           `-- the server under test
+                                                           `-- guardian -- the server under test
 
 The protocol: one JSON object a line, both ways.
 

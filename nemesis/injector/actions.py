@@ -332,7 +332,7 @@ class HostClockAction(Action):
 
 
 class PauseAction(Action):
-    """The server is stopped with SIGSTOP."""
+    """Every process of the server is stopped with SIGSTOP."""
 
     do = "pause"
 
@@ -340,7 +340,10 @@ class PauseAction(Action):
         fault_id, server = request["fault"], self.host.server(request)
         server.paused.add(fault_id)
         self.host.update_watchdog()
-        return (yield from server.pause())
+        verified = yield from server.pause()
+        if server.attached:  # what the pause has found must be resumed even if its parent is gone by then
+            self.host.update_watchdog()
+        return verified
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         verified: dict[str, Any] = {}
@@ -465,7 +468,7 @@ class UpgradeAction(Action):
                 raise Refused("release %s ended as soon as it was started: see its log" % self._latest["version"])
             if time.monotonic() > until:
                 raise Refused("no process of the server runs release %s" % self._latest["version"])
-            mark = releases.mark_in_use(server.proc.pid, self._latest["marks"], time.monotonic() > imports_from)
+            mark = releases.mark_in_use(server.pids(), self._latest["marks"], time.monotonic() > imports_from)
             yield 0.0 if mark else 0.02
         self.held.pop(fault_id, None)
         return {"version": self._latest["version"], "runs": mark}

@@ -12,7 +12,7 @@ The rules:
 
 1.  The server ends by a fault alone, and is started again when that is over: also when the host heals itself, when the
     injector ends, and (by the watchdog) when that is killed.
-2.  Signals go to the server's process and to all that descend from it.
+2.  Signals go to the family of the server's process (`nemesis.injector.families`), and never to a whole group.
 3.  Every command has a deadline, and is killed after it.
 4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
     lines of the server itself, and before the server is started again.
@@ -34,7 +34,8 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, Operation, ServerProcess
+from onethrone.nemesis.injector.families import Family
+from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, SURVIVED, Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later
 
 POLL_S = 0.05
@@ -115,17 +116,16 @@ class AttachedServer(ServerProcess):
             raise Refused("%s is not killed, because there is no command to start it" % self.definition["what"])
         self._requested_stop, self._starting = how, False
         if proc is not None:
+            family = self.family
             if how == "stop":
                 yield from self._stop(proc)
             escalated = how == "stop" and linux.alive(proc)
-            self._signal(proc, signal.SIGKILL)
             until = time.monotonic() + DEADLINES.scaled(COMMAND_S)
-            while self._is_alive():
+            while left := _kill(family):
                 if time.monotonic() > until:
-                    raise Refused(
-                        "process %d is still there %g s after SIGKILL" % (proc.pid, DEADLINES.scaled(COMMAND_S))
-                    )
+                    raise Refused(SURVIVED % left[0].pid)
                 yield 0.001
+            self.reap()
         if hold:
             code, printed = yield from _output(hold, DEADLINES.scaled(COMMAND_S))
             if code:
@@ -136,9 +136,10 @@ class AttachedServer(ServerProcess):
 
     def _stop(self, proc: linux.Identity) -> Generator[float, None, None]:
         if self.definition["hold"]:
+            self.family.members()  # while they still have their parents
             yield from _output(self.definition["hold"], DEFAULT_STOP_S)
             return
-        self._signal(proc, signal.SIGTERM)
+        self.family.signal(signal.SIGTERM)
         until = time.monotonic() + DEFAULT_STOP_S
         while linux.alive(proc) and time.monotonic() < until:
             yield 0.005
@@ -162,7 +163,7 @@ class AttachedServer(ServerProcess):
     def watchdog_state(self) -> dict[str, Any]:
         """What `restore` takes."""
         proc = None if self.proc is None else list(self.proc)
-        state = {"who": proc, "paused": bool(self.paused), "start": None}
+        state = {"who": proc, "family": sorted(self.family.known), "paused": bool(self.paused), "start": None}
         if self.down or self._starting:
             state.update({key: self.definition[key] for key in ("start", "find", "program", "what")})
         return state
@@ -173,6 +174,8 @@ class AttachedServer(ServerProcess):
         if proc is None or linux.alive(proc):
             return
         requested, self._requested_stop, self.proc = self._requested_stop, "", None
+        if self.paused:  # what it has left behind is its owner's business again
+            self.family.signal(signal.SIGCONT)
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
         killed = {"how": "signal", "code": int(signal.SIGKILL)} if requested == "kill" else {"how": None, "code": None}
@@ -186,11 +189,8 @@ class AttachedServer(ServerProcess):
 
     # ---- its process -----------------------------------------------------------------------------------------------
 
-    def _processes(self, proc: linux.Identity) -> list[int]:
-        return linux.family(proc.pid)
-
-    def _signal(self, proc: linux.Identity, number: int) -> None:
-        linux.signal_family(proc, number)
+    def _halt(self, number: int) -> bool:
+        return bool(self.family.signal(number))
 
     def _watch(self) -> Task:
         searched_at = 0.0
@@ -205,11 +205,11 @@ class AttachedServer(ServerProcess):
             searched_at = time.monotonic()
             if self.proc is not None and self.down and not starting:  # its owner does not know that it is to be down
                 self._requested_stop = "kill"
-                self._signal(self.proc, signal.SIGKILL)
+                _kill(self.family)
             elif self.proc is not None and self.paused:  # nor that it is to be paused
                 with contextlib.suppress(Refused):  # without a watchdog, nobody would resume it if we died
                     self._update_watchdog()
-                    self._signal(self.proc, signal.SIGSTOP)
+                    self._halt(signal.SIGSTOP)
 
     def _find(self) -> Generator[float, None, bool]:
         """Whether there is a process of the server."""
@@ -217,7 +217,7 @@ class AttachedServer(ServerProcess):
         if self.proc is None:
             proc = yield from _process(self.definition)
             if self.proc is None and proc is not None:
-                self.proc = proc
+                self.proc, self.family = proc, Family(proc)
                 self.starts += 1
         self._starting = self._starting and self.proc is None
         return self.proc is not None
@@ -225,6 +225,13 @@ class AttachedServer(ServerProcess):
     def _run_in_background(self, task: Task) -> None:
         """Run the task beside all requests, until the daemon exits."""
         self._later(next(task), lambda: self._run_in_background(task))
+
+
+def _kill(family: Family) -> list[linux.Process]:
+    """Returns the processes that got SIGKILL.  Without a guardian, a child born just before it would be lost to us."""
+    if len(family.members()) > 1:
+        family.signal(signal.SIGSTOP)
+    return family.signal(signal.SIGKILL)
 
 
 def check_attached(definition: object) -> dict[str, Any]:
@@ -249,8 +256,8 @@ def restore(state: dict[str, Any]) -> str:
 
     Returns why the server is not running; empty if it is.
     """
-    if state["who"] is not None:
-        linux.signal_family(linux.Identity(*state["who"]), signal.SIGCONT)
+    known = [linux.Identity(*proc) for proc in (state["who"], *state.get("family", [])) if proc]
+    Family(None, known).signal(signal.SIGCONT)
     if "find" not in state:
         return ""
     task = _restart(state)

@@ -190,6 +190,7 @@ class Daemon:
 
     def _restart_servers(self) -> None:
         self.later(RESTART_PERIOD_S, self._restart_servers)
+        self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             if server.should_run and server.restart_at is not None and server.restart_at <= time.monotonic():
                 self._drive(self.operations.restart(server), lambda verified: None)

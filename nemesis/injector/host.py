@@ -114,6 +114,7 @@ class Host:
                 "table": table or bool(self.rules.faults),
                 "queues": sorted({*devices, *self.queues.devices()}),
                 "servers": [list(server.proc) for server in running if server.proc is not None],
+                "guardians": [list(life.guardian) for server in self.servers.values() for life in server.lives],
                 "attached": [server.watchdog_state() for server in attached],
                 "clocks": [clock.watchdog_state() for clock in fake_clocks],
                 "host_clock": self.clock.watchdog_state(),

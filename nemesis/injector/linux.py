@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -13,6 +14,8 @@ from onethrone.nemesis.injector.errors import Refused
 
 COMMAND_S = 10.0
 """Maximum seconds that one command may take, while the injector answers nobody: far below `heal_after_s`."""
+LISTINGS_MAX = 10
+"""Maximum number of times that /proc is listed for one table of processes."""
 
 
 class Identity(NamedTuple):
@@ -20,6 +23,21 @@ class Identity(NamedTuple):
 
     pid: int
     started: int
+
+
+class Process(NamedTuple):
+    """A process as /proc showed it.  A zombie still `lives` while threads other than its first one do."""
+
+    pid: int
+    started: int
+    parent: int
+    session: int
+    state: str
+    lives: bool
+
+    @property
+    def identity(self) -> Identity:
+        return Identity(self.pid, self.started)
 
 
 def _stat(path: str) -> list[str] | None:
@@ -30,12 +48,37 @@ def _stat(path: str) -> list[str] | None:
         return None
 
 
+def read_process(pid: int) -> Process:
+    """Raises ProcessLookupError."""
+    fields = _stat("/proc/%d/stat" % pid)
+    if fields is None:
+        raise ProcessLookupError(pid)
+    state, threads = fields[0], int(fields[17])
+    return Process(pid, int(fields[19]), int(fields[1]), int(fields[3]), state, state not in "ZX" or threads > 1)
+
+
+def processes() -> dict[int, Process]:
+    """All processes, by number.  Lists /proc until nothing is new, or one that forks and exits would slip through."""
+    table: dict[int, Process] = {}
+    listed: set[str] = set()
+    for _ in range(LISTINGS_MAX):
+        fresh = [name for name in os.listdir("/proc") if name.isdigit() and name not in listed]
+        if not fresh:
+            break
+        listed.update(fresh)
+        for pid in map(int, fresh):
+            with contextlib.suppress(ProcessLookupError):
+                table[pid] = read_process(pid)
+    return table
+
+
 def identity(pid: int) -> Identity | None:
     """None if there is no such process, or only its zombie."""
-    fields = _stat("/proc/%d/stat" % pid)
-    if fields is None or fields[0] in "ZX":
+    try:
+        process = read_process(pid)
+    except ProcessLookupError:
         return None
-    return Identity(pid, int(fields[19]))
+    return process.identity if process.lives else None
 
 
 def alive(proc: Identity) -> bool:
@@ -56,10 +99,11 @@ def thread_states(pid: int) -> dict[int, str]:
     return states
 
 
-def stopped(pid: int) -> bool:
-    """Whether every thread of the process is stopped."""
-    states = thread_states(pid)
-    return bool(states) and all(state == "T" for state in states.values())
+def send(proc: Identity, number: int) -> None:
+    """Send a signal to this process alone, unless it is gone.  The caller verifies its effect."""
+    if alive(proc):
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(proc.pid, number)
 
 
 def signal_group(proc: Identity, number: int) -> bool:
@@ -81,36 +125,11 @@ def program(pid: int) -> str | None:
         return None
 
 
-def family(pid: int) -> list[int]:
-    """The process and all that descend from it."""
-    children: dict[int, list[int]] = {}
-    for name in os.listdir("/proc"):
-        fields = _stat("/proc/%s/stat" % name) if name.isdigit() else None
-        if fields is not None:
-            children.setdefault(int(fields[1]), []).append(int(name))
-    pids = [pid]
-    for parent in pids:
-        pids += children.get(parent, [])
-    return pids
-
-
-def signal_family(proc: Identity, number: int) -> None:
-    """Send a signal to the process and all that descend from it, unless it is gone."""
-    for pid in family(proc.pid) if alive(proc) else []:
-        try:
-            os.kill(pid, number)
-        except ProcessLookupError:
-            continue
-
-
 def kill_one(proc: Identity, deadline_s: float = 5.0) -> None:
     """SIGKILL to this process alone, and wait until it is gone, at most `deadline_s`."""
     until = time.monotonic() + deadline_s
     while alive(proc) and time.monotonic() < until:
-        try:
-            os.kill(proc.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            return
+        send(proc, signal.SIGKILL)
         time.sleep(0.002)
 
 
@@ -121,16 +140,6 @@ def remove_shared_memory(pid: int) -> None:
             os.unlink("/dev/shm/" + name)
         except OSError:
             continue
-
-
-def kill(proc: Identity, deadline_s: float = 5.0) -> bool:
-    """SIGKILL to the group, and wait until the process is gone."""
-    signal_group(proc, signal.SIGKILL)
-    until = time.monotonic() + deadline_s
-    while alive(proc) and time.monotonic() < until:
-        time.sleep(0.002)
-    remove_shared_memory(proc.pid)
-    return not alive(proc)
 
 
 def run(*command: str, deadline_s: float | None = None) -> str:

@@ -6,8 +6,9 @@ it is paused at once.
 
 The rules:
 
-1.  A server is the leader of a session and process group of its own; signals go to the group.
-2.  A signal counts when /proc shows what it did: the process gone, or every one of its threads stopped, or not stopped.
+1.  Signals go to every process of the server (`nemesis.injector.families`).  When its first process exits, the others
+    are killed, and the server has ended once they are gone.
+2.  A signal counts when /proc shows what it did to each process: gone, or every thread stopped, or none stopped.
 3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.
 4.  After each end, and before any other start, the files are read in which the server persists epochs and votes
     (`disk`).  If the definition says `watch`, they are read while the server runs, too
@@ -32,6 +33,7 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import faketime, linux, state_files
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.families import Family, GuardedFamily
 from onethrone.nemesis.injector.terminal import Terminal
 
 Operation = Generator[float, None, dict[str, Any]]
@@ -42,6 +44,9 @@ DEFAULT_STOP_S = 10.0
 BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 """A crash loop is this many lives in a row, each shorter than this."""
 RESTART_MAX_S = 15.0
+SURVIVED = "process %d is still there after SIGKILL (in an uninterruptible wait?)"
+PARENTS_S = 0.1
+"""Maximum seconds to wait for resumed parents to sleep.  One that saw its child stop may stop itself, as `su` does."""
 
 
 class ServerProcess:
@@ -54,8 +59,11 @@ class ServerProcess:
         self.name: str = definition["name"]
         self.definition = definition
         self._notify = notify
-        self._process: subprocess.Popen[bytes] | None = None
         self.proc: linux.Identity | None = None
+        self.family = Family(None)
+        """The processes of its latest start."""
+        self.lives: list[GuardedFamily] = []
+        """The starts of which something may still run, such as a helper.  The latest is last."""
         self.should_run = False
         self.down: set[str] = set()
         self.paused: set[str] = set()
@@ -98,28 +106,31 @@ class ServerProcess:
         if self.paused:
             yield from self._stop_threads(proc)
         if not linux.alive(proc) and not self._restarts:
+            until = time.monotonic() + DEADLINES.scaled(5)
+            while self._is_alive() and self.proc == proc and time.monotonic() < until:
+                yield 0.001  # its end is reported first
             raise Refused("%s ended as soon as it was started: see its standard error" % self.name)
         return {"pid": proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
-        """SIGKILL, or SIGTERM and after `stop_s` SIGKILL; returns when the process is gone and reaped."""
+        """SIGKILL, or SIGTERM and after `stop_s` SIGKILL; returns when every process is gone."""
         proc, self.restart_at = self.proc, None
         if proc is None:
             return {"pid": None, "already": True}
         self._requested_stop = how
         escalated = False
         if how == "stop":
-            self._signal(proc, signal.SIGTERM)
+            self.family.signal(signal.SIGTERM)
             until = time.monotonic() + float(self.definition.get("stop_s", DEFAULT_STOP_S))
             while self._is_alive() and time.monotonic() < until:
                 yield 0.005
             escalated = self._is_alive()
         if how == "kill" or escalated:
-            self._signal(proc, signal.SIGKILL)
+            self._halt(signal.SIGKILL)
         until = time.monotonic() + DEADLINES.scaled(10)
         while self._is_alive():
             if time.monotonic() > until:
-                raise Refused("process %d is still there after SIGKILL (in an uninterruptible wait?)" % proc.pid)
+                raise Refused(SURVIVED % (self.pids() or [proc.pid])[0])
             yield 0.001
         return {"pid": proc.pid, "gone": True, "code": self._last_code, "killed_after_stop": escalated}
 
@@ -129,28 +140,31 @@ class ServerProcess:
         if proc is None:
             return {"pid": None, "down": True}
         yield from self._stop_threads(proc)
-        return {"pid": proc.pid, "states": sorted(set(linux.thread_states(proc.pid).values()))}
+        return {"pid": proc.pid, "states": self._states()}
 
     def resume(self) -> Operation:
         """SIGCONT if no fault pauses it any more; returns when no thread is stopped."""
-        proc = self.proc
+        proc, started = self.proc, time.monotonic()
         if proc is None:
             return {"pid": None, "down": True}
-        if self.paused:
-            return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
-        self._signal(proc, signal.SIGCONT)
-        until = time.monotonic() + DEADLINES.scaled(5)
-        while linux.alive(proc) and any("T" in linux.thread_states(pid).values() for pid in self._processes(proc)):
-            if time.monotonic() > until:
-                raise Refused("process %d is still stopped after SIGCONT" % proc.pid)
-            yield 0.001
-        return {"pid": proc.pid, "states": sorted(set(linux.thread_states(proc.pid).values()))}
+        while not self.paused:
+            self.family.signal(signal.SIGCONT, helpers=True)  # the pause may have caught one as it was started
+            members, waited_s = self.family.members(), time.monotonic() - started
+            stopped = [process.pid for process in members if "T" in linux.thread_states(process.pid).values()]
+            parents = {process.parent for process in members}
+            busy = any(process.state == "R" and process.pid in parents for process in members)
+            if not stopped and (waited_s > PARENTS_S or not busy):
+                return {"pid": proc.pid, "states": self._states()}
+            if stopped and waited_s > DEADLINES.scaled(5):
+                raise Refused("process %d is still stopped after SIGCONT" % stopped[0])
+            yield 0.002
+        return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
 
     def nudge(self) -> None:
         """Wake the process from epoll, so that it reads its clock; otherwise it may not notice a skew."""
         if self.proc is not None and not self.paused:
-            self._signal(self.proc, signal.SIGSTOP)
-            self._signal(self.proc, signal.SIGCONT)
+            linux.signal_group(self.proc, signal.SIGSTOP)
+            linux.signal_group(self.proc, signal.SIGCONT)
 
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
@@ -161,16 +175,21 @@ class ServerProcess:
             yield from self._close_terminal()
             raise
         yield from self._close_terminal()
+        for pid in self._destroy():
+            raise Refused(SURVIVED % pid)
         return verified
 
     def release(self) -> bool:
         """Dispose of the server at once, because the injector exits.  Returns False if that failed."""
         if self.proc is not None:
-            self._signal(self.proc, signal.SIGCONT)
-            linux.kill(self.proc)
+            self._halt(signal.SIGKILL)
         for wait_s in self._close_terminal():
             time.sleep(wait_s)
-        return True
+        return not self._destroy()
+
+    def _destroy(self) -> list[int]:
+        """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
+        return [pid for life in self.lives for pid in life.destroy()]
 
     def _close_terminal(self) -> Generator[float, None, None]:
         terminal, self._terminal = self._terminal, None
@@ -186,24 +205,19 @@ class ServerProcess:
             self.should_run = False
             for _ in self._close_terminal():
                 pass
-        process = self._process
-        if process is None or os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
-            return
-        with contextlib.suppress(ProcessLookupError):  # its children: until it is reaped, the group's number is its own
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
         proc, requested = self.proc, self._requested_stop
-        self._process = self.proc = None
-        self._requested_stop = ""
-        code = process.returncode
-        if proc is not None:
-            linux.remove_shared_memory(proc.pid)
+        code = None if proc is None else self.lives[-1].exit_code()
+        self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
+        if proc is None or code is None or self._halt(signal.SIGKILL):
+            return
+        self.proc, self._requested_stop = None, ""
+        linux.remove_shared_memory(proc.pid)
         self._last_code = code
         self.own_exits += not requested
         self._notify(
             "stopped",
             server=self.name,
-            pid=process.pid,
+            pid=proc.pid,
             how="signal" if code < 0 else "exit",
             code=abs(code),
             asked=requested or None,
@@ -251,12 +265,18 @@ class ServerProcess:
             "starts": self.starts,
         }
 
-    def _processes(self, proc: linux.Identity) -> list[int]:
-        """The processes that a pause stops."""
-        return [proc.pid]
+    def pids(self) -> list[int]:
+        """Every process of the server."""
+        return [process.pid for process in self.family.members()]
 
-    def _signal(self, proc: linux.Identity, number: int) -> None:
-        linux.signal_group(proc, number)
+    def _states(self) -> list[str]:
+        return sorted({state for pid in self.pids() for state in linux.thread_states(pid).values()})
+
+    def _halt(self, number: int) -> bool:
+        """Send SIGSTOP or SIGKILL to every process.  Returns whether there was any."""
+        if self.proc is not None:  # most are in its group, and a triggered fault has no time to search first
+            linux.signal_group(self.proc, number)
+        return bool(self.family.signal(number))
 
     def _is_alive(self) -> bool:
         self.reap()
@@ -264,11 +284,14 @@ class ServerProcess:
 
     def _stop_threads(self, proc: linux.Identity) -> Generator[float, None, None]:
         """Returns when it is stopped, or when no fault pauses it any more."""
-        self._signal(proc, signal.SIGSTOP)
         until = time.monotonic() + DEADLINES.scaled(5)
-        while linux.alive(proc) and not all(map(linux.stopped, self._processes(proc))) and self.paused:
+        while linux.alive(proc) and self.paused:
+            self._halt(signal.SIGSTOP)
+            running = self.family.running()
+            if not running:
+                break
             if time.monotonic() > until:
-                raise Refused("process %d is not stopped after SIGSTOP" % proc.pid)
+                raise Refused("process %d is not stopped after SIGSTOP" % running[0])
             yield 0.001
         if not linux.alive(proc) and not self._restarts:  # else the fault holds its successor
             raise Refused("process %d ended before it could be paused" % proc.pid)
@@ -290,22 +313,19 @@ class ServerProcess:
                 if self.clock is not None:
                     self.clock.reset()
                     environment.update(self.clock.environment())
-                self._process = subprocess.Popen(
+                life = GuardedFamily(
                     definition["argv"],
                     cwd=definition.get("cwd") or None,
                     env=environment,
                     stdin=subprocess.DEVNULL,
                     stdout=self._terminal.descriptor if self._terminal else stdout,
                     stderr=self._terminal.descriptor if self._terminal else stderr,
-                    start_new_session=True,
                 )
         except OSError as error:
             raise Refused("%s cannot be started: %s" % (self.name, error)) from None
-        self.proc = linux.identity(self._process.pid)
+        self.lives.append(life)
+        self.family, self.proc = life, life.first
         self.starts += 1
-        if self.proc is None:
-            self.reap()
-            raise Refused("%s ended as soon as it was started: see %s" % (self.name, definition["stderr"]))
 
 
 def check_definition(definition: object) -> dict[str, Any]:

@@ -37,15 +37,15 @@ def switch(request: dict[str, Any]) -> list[str]:
     return [*request["files"], *request["symlinks"]]
 
 
-def mark_in_use(pid: int, marks: list[str], imports: bool) -> str | None:
-    """A file at or below one of `marks` that the process or a descendant uses.  Without marks, its own program.
+def mark_in_use(pids: list[int], marks: list[str], imports: bool) -> str | None:
+    """A file at or below one of `marks` that one of these processes uses.  Without marks, the first one's program.
 
     With `imports`, it is enough that a Python looks there first: a module that it has imported leaves no trace.
     """
     if not marks:
-        return linux.program(pid)
+        return linux.program(pids[0]) if pids else None
     roots = tuple(os.path.realpath(mark) + "/" for mark in marks)
-    paths = (path for member in linux.family(pid) for path in _paths_of(member, imports))
+    paths = (path for pid in pids for path in _paths_of(pid, imports))
     return next((path for path in paths if (path + "/").startswith(roots)), None)
 
 

@@ -7,7 +7,8 @@ supervises now.
 
 One line is one whole state:
 
-    {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "attached": [{"who", "start", "find", ...}],
+    {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "guardians": [[pid, started]],
+     "attached": [{"who", "start", "find", ...}],
      "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...], "disk": [path, name, file],
      "commands": [["ip", "route", "flush", ...]], "files": [...]}
 
@@ -32,6 +33,7 @@ from typing import Any
 
 from onethrone.nemesis.injector import attached, faketime, linux, mapped_disk, net, packet_queues, wall_clock
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.families import Family
 from onethrone.nemesis.injector.volume import unmount
 
 DELETE_RULES_S = 20.0
@@ -118,9 +120,16 @@ def heal_folder(folder: str) -> dict[str, list[Any]] | None:
         if proc is not None:
             linux.kill_one(linux.Identity(*proc))
     servers = [proc for proc in (linux.Identity(*proc) for proc in state.get("servers", [])) if linux.alive(proc)]
+    servers = servers or [process.identity for process in _family(state).members()]
     stuck = heal(state, 0.0)
     _save_stuck(path, state, stuck)
     return {"ended": [proc.pid for proc in servers if not linux.alive(proc)], "stuck": stuck}
+
+
+def _family(state: dict[str, Any]) -> Family:
+    """The processes of all our servers."""
+    servers, guardians = ([linux.Identity(*proc) for proc in state.get(key, [])] for key in ("servers", "guardians"))
+    return Family(None, servers, guardians)
 
 
 def _save_stuck(path: str, state: dict[str, Any], stuck: list[str]) -> None:
@@ -163,17 +172,14 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     if clock_error:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
     stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
-    servers: list[linux.Identity] = [linux.Identity(*proc) for proc in state.get("servers", [])]
-    for proc in servers:
-        linux.signal_group(proc, signal.SIGCONT)
+    family = _family(state)
+    family.signal(signal.SIGCONT, helpers=True)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
         stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
     until = time.monotonic() + heal_after_s
-    while time.monotonic() < until and any(linux.alive(proc) for proc in servers):
+    while time.monotonic() < until and family.members(helpers=True):
         time.sleep(0.05)
-    for proc in servers:
-        linux.kill(proc)
-    stuck.extend("our server cannot be killed (process %d)" % proc.pid for proc in servers if linux.alive(proc))
+    stuck.extend("our server cannot be killed (process %d)" % pid for pid in family.destroy())
     for path in state.get("mounts", []):
         unmount(path)
     mapped_disk.remove(state.get("disk"))

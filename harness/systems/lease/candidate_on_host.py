@@ -3,7 +3,8 @@
     python3 candidate_on_host.py commands.json run      the injector's server: one life of the candidate
     python3 candidate_on_host.py commands.json read     the injector's reader: lasts as long as the run
 
-The model.  Faults signal the server's process group.  The candidate is in that group, and what observes it is not.
+The model.  Faults reach the stand-in's session.  They spare the keeper, which has the mark of a helper, and with it the
+daemons that have a session of their own (`nemesis.injector.families`).
 
     injector
       reader             owns the terminal and `server.log`, stamps and folds the lines, and runs the probe
@@ -24,8 +25,8 @@ The reader copies the candidate's lines to `server.log`, except for acts, and lo
 The rules:
 
 1.  A kill or a pause loses no line, and stops no probe.
-2.  No process of the group outlives the candidate.  If SIGTERM ends a wrapper, the others get the time to resign.
-3.  Daemons outside the group go on until the run ends.  The reader then closes the terminal, as its death would, and
+2.  No process of the session outlives the candidate.  If SIGTERM ends a wrapper, the others get the time to resign.
+3.  Daemons outside the session go on until the run ends.  The reader then closes the terminal, as its death would, and
     each keeper ends its daemons.  The reader also ends when the injector dies.
 4.  Above LOG_MAX bytes the log takes only records, and above RECORDS_MAX nothing.
 5.  The reader skips what a log file held before the run.  So the candidate waits until the reader has started.
@@ -91,14 +92,14 @@ ENVIRONMENT = {"TERM": "dumb", "NO_COLOR": "1", "PAGER": "cat"}
 class Process(NamedTuple):
     pid: int
     parent: int
-    group: int
+    session: int
 
 
 def descendants() -> list[Process]:
     """The living processes that descend from this one."""
     children: dict[int, list[Process]] = {}
-    for pid, parent, group in common.living_processes():
-        children.setdefault(parent, []).append(Process(pid, parent, group))
+    for pid, parent, session in common.living_processes():
+        children.setdefault(parent, []).append(Process(pid, parent, session))
     family = children.pop(os.getpid(), [])
     for process in family:
         family += children.pop(process.pid, [])
@@ -161,6 +162,7 @@ class Life:
         """The stand-in.  It lets the candidate go only from inside the group, so no signal can miss it."""
         at_ns = int(os.environ.pop("ONETHRONE_STARTED_NS"))
         tell_reader(started=os.getpid(), at_ns=at_ns, clock=os.environ.get(clocks.FILE_VARIABLE))
+        common.mark_as_helper()
         keeper = fork(self._keep)
         os.close(self._to_stand_in)
         os.setpgid(keeper, keeper)
@@ -203,14 +205,14 @@ class Life:
                 self._on_exit(code if code >= 0 else 128 - code)
 
     def _on_exit(self, code: int) -> None:
-        def group() -> list[Process]:
-            return [process for process in descendants() if process.group == self._group]
+        def session() -> list[Process]:
+            return [process for process in descendants() if process.session == self._group]
 
         if code == 128 + signal.SIGTERM and self._is_stopping():
             for _ in rounds(self._commands.config["stop_s"]):
-                if not group():
+                if not session():
                     break
-        kill_all(group)
+        kill_all(session)
         tell_reader(exited=code)
         with contextlib.suppress(OSError):  # a fault has killed the stand-in
             os.write(self._to_stand_in, bytes([code]))
@@ -225,6 +227,7 @@ class Life:
     def _execute(self) -> None:
         commands = self._commands
         signal.set_wakeup_fd(-1)
+        common.mark_as_helper(False)
         try:
             os.setpgid(0, self._group)
             os.write(self._to_stand_in, b"1")
@@ -392,7 +395,7 @@ class Reader:
         self._size = os.fstat(1).st_size
         self._unreadable = 0
         self._unchecked_clock: tuple[int, str] | None = None
-        """The group of a candidate that has libfaketime, and the library's file, until its first act."""
+        """The session of a candidate that has libfaketime, and the library's file, until its first act."""
         self._lock = threading.Lock()
         """Held by whichever of the threads uses any of the above."""
         self._started = threading.Event()
@@ -547,9 +550,9 @@ class Reader:
             self._write()  # first the acts themselves
             os.write(self._heartbeats, b"\n")
 
-    def _check_clock(self, group: int, path: str) -> None:
+    def _check_clock(self, stand_in: int, path: str) -> None:
         self._unchecked_clock = None
-        why = clocks.why_not_skewed(pid for pid, _, its_group in common.living_processes() if its_group == group)
+        why = clocks.why_not_skewed(pid for pid, _, session in common.living_processes() if session == stand_in)
         if not why and self._commands.output(f"test -r {shlex.quote(path)}", END_S)[0] == 1:
             why = f"its user cannot read {path}"
         if why:

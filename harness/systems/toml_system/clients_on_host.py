@@ -2,7 +2,7 @@
 
     python3 clients_on_host.py commands.json
 
-The model.  `commands_on_host` starts this program beside the server, but outside its process group: a fault that
+The model.  `commands_on_host` starts this program beside the server, but as a helper: a fault that
 pauses the server must not pause its clients.  Each connection to our port is a session.  Its requests either run one
 command each, or go to a *driver*, the long-lived process that `[clients] command` starts.  They are JSON lines:
 

@@ -20,8 +20,8 @@ The rules:
 1.  Commands run in the folder `data` beside this program, as the user that `commands.json` names.
 2.  A short command is killed at its deadline, or when it prints more than OUTPUT_MAX bytes.  `timeout` enforces the
     deadline even if this program has died.
-3.  Killing this program's process group kills the server.  No process of the group outlives the server, and neither
-    does a daemon that `start` leaves behind.
+3.  Faults reach this program and all that `start` has started, daemons too.  They spare what this program starts after
+    that, because it then has the mark of a helper (`nemesis.injector.families`).  No daemon outlives the server.
 4.  A server is killed if its log exceeds LOG_MAX bytes.  The answers to polls count, too.
 """
 
@@ -31,6 +31,7 @@ import contextlib
 import json
 import os
 import pwd
+import resource
 import select
 import signal
 import subprocess
@@ -53,8 +54,9 @@ READY_AGAIN_S = 0.5
 TICKS_S = (0.25, 1, 2, 4, 8, 16)
 """Seconds from the start to each tick.  Ticks make a quiet log grow, so that its parser retries unknown names."""
 LINGER_S = 2.0
-"""Seconds that the rest of the group has to exit after the server."""
+"""Seconds that the rest of the session has to exit after the server."""
 PR_SET_CHILD_SUBREAPER = 36
+RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
 FOLLOW_PERIOD_S = 0.02
 """Seconds between reads of a server's own log file, where the kernel does not announce its changes."""
 QUOTED_MAX = 600
@@ -272,22 +274,28 @@ def become_subreaper() -> None:
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
+def mark_as_helper(marked: bool = True) -> None:
+    """Set whether faults spare this process, unless it is the server's first, and the children that it starts now."""
+    hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+    resource.setrlimit(RLIMIT_LOCKS, (HELPER_MARK if marked else hard, hard))
+
+
 def living_processes() -> list[tuple[int, int, int]]:
-    """The pid, the parent and the group of each other process."""
+    """The pid, the parent and the session of each other process."""
     processes = []
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) != os.getpid():
             with contextlib.suppress(OSError, ValueError):
                 with open(f"/proc/{name}/stat", encoding="utf-8", errors="replace") as file:
-                    state, parent, group = file.read().rpartition(")")[2].split()[:3]
+                    state, parent, _, session = file.read().rpartition(")")[2].split()[:4]
                 if state != "Z":
-                    processes.append((int(name), int(parent), int(group)))
+                    processes.append((int(name), int(parent), int(session)))
     return processes
 
 
 def other_processes() -> list[int]:
-    """The other processes in our group, and our children."""
-    return [pid for pid, parent, group in living_processes() if group == os.getpgrp() or parent == os.getpid()]
+    """The other processes in our session, and our children."""
+    return [pid for pid, parent, session in living_processes() if session == os.getsid(0) or parent == os.getpid()]
 
 
 def signal_others(signum: int) -> None:
@@ -325,6 +333,7 @@ def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[byt
     for name in config.get("log_files", ()):
         commands.follow(name)
     server = commands.spawn([*wrappers, "sh", "-c", config["start"]])
+    mark_as_helper()
     for wanted, task in (
         (held, commands.wait_until_ready),
         (config.get("poll"), commands.poll_forever),

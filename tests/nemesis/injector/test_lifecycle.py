@@ -33,10 +33,12 @@ HEAL_AFTER_S = 4.0
 
 
 def tormented(hosts: Ensemble) -> int:
-    """A host with a cut, a skewed clock, a full disk and a paused server; the server's pid."""
+    """A host with a cut, a skewed clock, a full disk and a paused server with a daemon; the server's pid."""
     hosts.ask("n1", "mount", path="/var/lib/onethrone/data")
     hosts.sh("n1", "echo 1 > /var/lib/onethrone/data/myid")
-    pid = hosts.start("n1", IDLE, clock="monotonic")
+    daemon = ["env", "-i", "setsid", "--fork", "/usr/bin/python3", "-u", "-c", IDLE]
+    pid = hosts.start("n1", f"import subprocess\nsubprocess.run({daemon})\n{IDLE}", clock="monotonic")
+    wait_for(lambda: hosts.sh("n1", "pgrep -f '^/usr/bin/python3 -u' || true"), "its daemon runs")
     hosts.ask("n1", "net", fault="f1", links=DROP)
     hosts.ask("n1", "net", fault="f2", links=DROP, flap={"cut_ms": 20, "whole_ms": 20})
     hosts.ask("n1", "clock", fault="f3", change="freeze")

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import base64
 import json
+import shlex
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.nemesis.injector.families import HELPER_MARK
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -252,6 +255,71 @@ def test_what_a_server_started_ends_with_it(one: Ensemble) -> None:
     child_pid = int(one.sh("n1", f"pgrep -P {pid}"))
     assert one.ask("n1", "stop")["gone"]
     wait_for(lambda: one.state("n1", child_pid) == "", "its child has ended")
+
+
+# ---- every process ----
+
+HELPER = f"import os, resource; resource.setrlimit(10, ({HELPER_MARK}, -1)); os.system('setsid sleep 4712 &')"
+ESCAPES = {
+    "own session": "setsid sleep 4711 &",
+    "daemon without an environment": "(env -i setsid sleep 4711 &)",
+    "daemon of another user": "su -s /bin/sh nobody -c '(setsid sleep 4711 &)'",
+    "below su": "su -s /bin/sh nobody -c 'sleep 4711' &",
+    "forks all the time": "setsid sh -c 'while :; do (setsid sleep 4711 &); sleep 0.005; done' &",
+    "first thread has exited": """setsid python3 -c 'import ctypes, os, threading
+threading.Thread(target=os.system, args=["while :; do sleep 4711; done"]).start()
+ctypes.CDLL(None).pthread_exit(0)' &""",
+    "zombie": "(true & exec setsid sleep 4711) &",
+}
+
+
+def start_with(one: Ensemble, commands: str) -> int:
+    pid: int = one.ask("n1", "start", server={"argv": ["sh", "-c", f"{commands}\nexec sleep 4713"]})["pid"]
+    wait_for(lambda: states_of(one, "sleep 4711") and states_of(one, "sleep 4713"), "its worker runs")
+    return pid
+
+
+def states_of(one: Ensemble, pattern: str) -> set[str]:
+    """Of every thread of the processes whose command line begins so."""
+    return set(one.sh("n1", f"ps -eLo state,args | grep -E '^. {pattern}' | cut -c1").split())
+
+
+@pytest.mark.parametrize("escape", ESCAPES)
+def test_faults_reach_every_process_of_the_server(one: Ensemble, escape: str) -> None:
+    everything = "(sleep 471[13]|su |sh -c while|python3 -c import ctypes)"
+    start_with(one, ESCAPES[escape])
+    one.ask("n1", "pause", fault="f1")
+    assert states_of(one, everything) - {"Z", "D"} == {"T"}
+    one.ask("n1", "undo", fault="f1")
+    assert "T" not in states_of(one, everything)
+    one.ask("n1", "kill", fault="f2", how="stop" if "daemon" in escape else "kill")
+    assert states_of(one, everything) <= {"Z"}
+
+
+def test_a_daemon_ends_when_its_server_exits(one: Ensemble) -> None:
+    pid = start_with(one, ESCAPES["daemon of another user"])
+    one.sh("n1", f"kill {pid}")
+    assert stopped(one, pid)["code"] == 15
+    assert not states_of(one, "sleep 4711")
+
+
+def test_faults_spare_helpers_and_strangers_and_the_end_spares_only_strangers(one: Ensemble) -> None:
+    assert HELPER_MARK == commands_on_host.HELPER_MARK
+    stranger = one.sh("n1", "setsid sleep 4714 > /dev/null 2>&1 & echo $!")
+    start_with(one, f"python3 -c {shlex.quote(HELPER)}; {ESCAPES['own session']}")
+    for do in ("pause", "kill"):
+        one.ask("n1", do, fault=do)
+        assert all(states_of(one, spared) & set(RUNNING) for spared in ("sleep 4712", "sleep 4714"))
+    one.ask("n1", "stop")
+    assert not states_of(one, "sleep 4712")
+    one.sh("n1", f"kill {stranger}")
+
+
+def test_a_server_whose_guardian_is_killed_is_killed_too(one: Ensemble) -> None:
+    pid = start_with(one, ESCAPES["own session"])
+    one.sh("n1", "pkill -9 -f '[o]nethrone guardian'")
+    assert stopped(one, pid)["code"] == 9
+    assert not states_of(one, "sleep 471[13]")
 
 
 # ---- paused ----

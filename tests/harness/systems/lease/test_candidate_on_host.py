@@ -149,8 +149,8 @@ def test_every_act_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None
     assert run.unreadable() == []
 
 
-def test_a_kill_loses_no_line_and_takes_the_group_but_not_a_daemon(hosts: Ensemble) -> None:
-    run = Running(hosts, f"{DAEMON} sleep 4712 & {ACTS}")
+def test_a_kill_loses_no_line_and_takes_the_session_but_not_a_daemon(hosts: Ensemble) -> None:
+    run = Running(hosts, f"{DAEMON} timeout 600 sleep 4712 & {ACTS}")
     run.await_acts()
     run.await_heartbeats(10)
     wait_for(lambda: len(run.pids("^sleep 471[12]")) == 2, "its child and its daemon")
