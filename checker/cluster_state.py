@@ -34,6 +34,7 @@ from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
 from onethrone.checker.majority import VoterSet
 from onethrone.checker.schema import Repaired, RunOp, State, Stopped, Stored
+from onethrone.checker.write_log import WriteLog
 
 EXITS_MAX = 1000
 """Maximum number of exits on changed data that are recorded."""
@@ -148,6 +149,8 @@ class ClusterState(ServerStates):
         self.voters = run.voters
         self.effects = run.effects
         self.intervals = RoleIntervals(hosts)
+        self.writes = WriteLog(run.detection_ns)
+        """The acknowledged writes, also those ahead of the sorted ops.  Empty unless clients write to this group."""
         self.majority: frozenset[str] | None = None
         """The healthy majority, which must have a leader; None if there is none."""
         self.followers: dict[str, int] = {}

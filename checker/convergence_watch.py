@@ -76,6 +76,8 @@ class ConvergenceWatch:
         self._lag_ns = round(lag_s * 1e9)
         self._dispatcher = Dispatcher(promises=(CONVERGENCE, STEPPING_DOWN))
         self._held_back: list[Op] = []
+        self._acknowledged: list[int] = []
+        """The times of the acknowledged writes that the promises have yet to see."""
         self._step_ns = 0
         """The time of the last op of the nemesis."""
         self._started_ns: int | None = None
@@ -93,6 +95,8 @@ class ConvergenceWatch:
         for op in ops:
             if type(op.process) is int:
                 if op.f == "create":
+                    if op.type == "ok":
+                        self._acknowledged.append(op.time)
                     self._write_ns = op.time if op.type == "ok" else self._write_ns or 0
                 continue
             if op.process == "nemesis":
@@ -112,6 +116,10 @@ class ConvergenceWatch:
                 blocked.add(op.process)
             (later if op.process in blocked else ready).append(op)
         self._held_back = later
+        if (cluster := self._dispatcher.cluster) is not None:
+            for time in self._acknowledged:
+                cluster.writes.acknowledge(time)
+            self._acknowledged.clear()
         if ready and not self._malformed:
             try:
                 self._dispatcher.feed(ready)
@@ -202,7 +210,8 @@ class _Group:
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
         clocks = [(loss.hosts, loss.since, self._stepping_down.bound_ns) for loss in self._losses]
         if stretch is not None and self._claims_convergence:
-            clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns))
+            led_ns = sum(led.until - led.since for led in stretch.brief)
+            clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns + led_ns))
         return (
             bool(fault_state.unanswered)
             or any(now_ns - self._boot_began_ns(host) < boot_ns for host in self._booting)

@@ -258,13 +258,15 @@ class Dispatcher:
 
     def _add_group(self, group: str, created: int) -> None:
         """Adds a group.  It is judged from the start of the run, but its account of time starts at `created`, in ns."""
-        if self.phase is None:
-            self.written_group = group
         assert self.run is not None
         assert self.cluster is not None
         assert self._fast_parser is not None
         self._fast_parser.groups[group] = group
         cluster = ClusterState(self.run.for_group(group), self.horizon, created)
+        if self.phase is None:
+            if self.written_group is not None:
+                self._written_cluster.writes = cluster.writes
+            self.written_group, cluster.writes = group, self.cluster.writes
         cluster.voter_set = self._voter_sets.setdefault(cluster.voter_set.voters, cluster.voter_set)
         dispatcher = self.by_group[group] = GroupDispatcher(cluster, self._checkers(cluster))
         for op in self._shared_ops:

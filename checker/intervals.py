@@ -147,6 +147,17 @@ class RoleIntervals:
         return overlaps
 
 
+def joined(overlaps: list[Overlap]) -> list[Overlap]:
+    """Joins those of these times, sorted by start, that overlap or touch."""
+    parts: list[Overlap] = []
+    for overlap in overlaps:
+        if not parts or overlap[0] > parts[-1][2]:
+            parts.append(overlap)
+        elif overlap[2] >= parts[-1][2]:
+            parts[-1] = (parts[-1][0], parts[-1][1], overlap[2], overlap[3])
+    return parts
+
+
 def _following(intervals: list[RoleInterval], lead: RoleInterval) -> list[Overlap]:
     """Returns the sorted, disjoint times in which a server with these intervals may have followed `lead`."""
     overlaps: list[Overlap] = []

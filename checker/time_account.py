@@ -9,7 +9,8 @@ The model (docs/judging.md, "The account of time").  Each instant, by the `time`
 `unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
 
 A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes the
-majority's members, or a server that we stopped rejoins it.  Nothing else ends it:
+majority's members, or a server that we stopped rejoins it.  It goes on after a brief leadership, whose time does not
+count (`checker.promises.convergence`).  Nothing else ends it:
 
     state      led | waiting | excused | waiting | unobserved | faulted | waiting | led
     stretch        |<---------------------------------------->|         |<------->|
@@ -57,6 +58,8 @@ class WaitingStretch:
         self.until = FOREVER
         self.pending: list[Excuse] = []
         """The times in which a step of the nemesis had no answer yet."""
+        self.brief: list[Excuse] = []
+        """The leaderships that were too brief to end it."""
         self.crashed: list[str] = []
         """The servers that were down in it with no verified fault."""
         self.in_doubt = ""
@@ -77,12 +80,13 @@ class WaitingStretch:
         """
         since, until = self.since, min(self.until, cluster.horizon)
         bound_ns = cluster.fault_state.small.grown(bound_ns, since, until)
-        length_ns, starvation = until - since, cluster.fault_state.starvation
+        length_ns = sum(wait.waited_ns for wait in waits(since, until, self.brief, bound_ns))
         if length_ns <= bound_ns:
             return None
-        excuses = [*starvation.known_losses(self.hosts, since, until), *self.pending]
+        starvation, stops = cluster.fault_state.starvation, [*self.pending, *self.brief]
+        excuses = [*starvation.known_losses(self.hosts, since, until), *stops]
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
-        readings = [[*starvation.acquitting(self.hosts, since, until, last), *self.pending] for last in (False, True)]
+        readings = [[*starvation.acquitting(self.hosts, since, until, last), *stops] for last in (False, True)]
         parts = [part for reading in readings for part in waits(since, until, reading, bound_ns)]
         if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= bound_ns for p in parts):
             return None
@@ -146,6 +150,8 @@ class TimeAccount:
         self._is_open = False
         self._state_since = 0
         self._pending = False
+        self._interrupted: WaitingStretch | None = None
+        """The stretch before the current leadership, which goes on if that turns out to be brief."""
         self._members: frozenset[str] | None = None
         """The majority that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
@@ -160,10 +166,10 @@ class TimeAccount:
         if not changed and cluster.leaders_revision == self._leaders_revision:
             return
         self._revision, self._leaders_revision = cluster.revision, cluster.leaders_revision
-        self.converged = has_leader = False
-        if cluster.followers:
-            self.converged = cluster.converged()
-            has_leader = self.converged or cluster.has_leader()
+        if op.type == "ok" and op.value.step == "start" and op.value.has_evidence:
+            self._end_interrupted()
+        self.converged = bool(cluster.followers) and cluster.converged()
+        has_leader = self.converged or (bool(cluster.followers) and cluster.has_leader())
         now = cluster.now if cluster.now > cluster.created else cluster.created
         health = cluster.health
         if changed and (
@@ -225,9 +231,13 @@ class TimeAccount:
         cluster = self.cluster
         if self.state is not None:
             self.totals_ns[self.state] += now - self._state_since
-        if state in (None, LED, FAULTED):
+        if state in (None, FAULTED):
             self._end_stretch(now)
+        elif state == LED:
+            self._interrupt_stretch(now)
         else:
+            if self._interrupted is not None:
+                self._resume_stretch(self._interrupted, now)
             hosts = cluster.majority or cluster.health.verified_majority or frozenset(cluster.voters)
             if self._pending:
                 self._end_pending(now)
@@ -249,13 +259,32 @@ class TimeAccount:
         self._pending = False
 
     def _end_stretch(self, now: int) -> None:
+        self._interrupt_stretch(now)
+        self._end_interrupted()
+
+    def _interrupt_stretch(self, now: int) -> None:
         stretch = self.stretch
         if stretch is not None:
             if self._pending:
                 self._end_pending(now)
-            self.stretch, stretch.until = None, now
-            if now - stretch.since > self._bound_ns and len(self.stretches) <= SPANS_MAX:
-                self.stretches.append(stretch)
+            self.stretch, self._interrupted, stretch.until = None, stretch, now
+
+    def _resume_stretch(self, stretch: WaitingStretch, now: int) -> None:
+        """Goes on with the stretch if the leadership that ends now was brief.  A pending step may have ended it."""
+        cluster, led_since = self.cluster, stretch.until
+        lasting_at = led_since + cluster.run.detection_ns
+        by_us = cluster.fault_state.phase == "end" or bool(cluster.fault_state.unanswered and cluster.majority)
+        lasted = now >= lasting_at or cluster.writes.served(led_since, lasting_at)
+        if lasted or by_us or len(stretch.brief) >= SPANS_MAX:
+            self._end_interrupted()
+        else:
+            stretch.brief.append(Excuse(led_since, now, False))
+            self.stretch, self._interrupted, stretch.until = stretch, None, FOREVER
+
+    def _end_interrupted(self) -> None:
+        stretch, self._interrupted = self._interrupted, None
+        if stretch is not None and stretch.until - stretch.since > self._bound_ns and len(self.stretches) <= SPANS_MAX:
+            self.stretches.append(stretch)
 
     def _count_leaderless(self, now: int, has_leader: bool) -> None:
         since = self.leaderless_since

@@ -13,6 +13,9 @@ connected majority (sections 2 and 5.6 of the Raft paper), with a deadline:
 A *window* is an unbroken time with the same M.  A step of the nemesis that fails does not break it.  A window that ends
 before its bound, and without convergence, tests nothing and is counted as `short`.
 
+A leadership is *brief* if it ends within the time of failure detection, no write is acknowledged in that time, and
+neither a fault nor the end of the run or of the window cuts it short.  It stops the clock, and does not end the wait.
+
 Time does not count against M while a member's host is starved (`checker.excuses`), or while a witness contradicts the
 reports (`checker.cross_check`).  The absence of a violation does not make M valid: `checker.time_account` decides that.
 
@@ -53,7 +56,8 @@ from onethrone.checker.cluster_state import ClusterState, ServerStates
 from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, may_follow
+from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, joined, may_follow
+from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
 from onethrone.checker.schema import SORTED_TYPES, RunOp
@@ -112,6 +116,8 @@ class Window:
         """Whether it may have converged at some time."""
         self.accused = False
         self.failed_steps: list[Excuse] = []
+        self.brief: list[Excuse] = []
+        """The brief leaderships since `leaderless_since`, as far as it has been judged."""
         self.events = -1
         """`ClusterState.events` when an `invoke` closed it; it goes on if that step fails."""
 
@@ -120,7 +126,8 @@ class LeaderlessPeriod(SuspectedViolation):
     """A part of a window, longer than the bound, in which the majority cannot have converged."""
 
     def __init__(self, window: Window, until: int) -> None:
-        super().__init__(window.majority, window.leaderless_since, until, window.failed_steps)
+        super().__init__(window.majority, window.leaderless_since, until, [*window.failed_steps, *window.brief])
+        self.brief = window.brief
         self.first_op = window.leaderless_op
         self.ops: list[int] = []
         self.faults: list[dict[str, Any]] = []
@@ -192,11 +199,19 @@ class Convergence:
         self._leaders_revision = -1
         self._converged = False
         """Whether the majority had converged at `_leaders_revision`."""
+        self._converged_at = self._time_left_ns = 0
+        """When it last converged, and how much of the bound was left then."""
+        self._invoked_at: dict[str, int] = {}
+        """When each fault that has no answer yet began to start, in ns."""
+        self._interventions: deque[tuple[int, int]] = deque()
+        """The times, in ns, in which the run may have ended a leadership: a fault started, or the phase `end`."""
 
     def feed(self, op: Op) -> None:
         """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         self.account.feed(op)
+        if op.f != "state":
+            self._note_intervention(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
             self.recovered_phases.discard(str(cluster.fault_state.phase))
         if op.time - (op.time_error or 0) < cluster.now:
@@ -220,6 +235,26 @@ class Convergence:
         if self.window is not None and (self._leaders_revision != cluster.leaders_revision or self._converged):
             self._watch(self.window, op)
 
+    def _note_intervention(self, op: Op) -> None:
+        if op.process == "nemesis" and op.value.step == "start":
+            since = self._invoked_at.pop(op.value.fault, op.time)
+            if op.type == "invoke":
+                self._invoked_at[op.value.fault] = op.time
+            elif op.type != "fail":
+                self._interventions.append((since, op.time))
+        elif op.process == "controller" and op.f == "phase" and op.value.phase == "end":
+            self._interventions.append((op.time, op.time))
+
+    def _is_brief(self, since: int, until: int) -> bool:
+        """Whether a leadership in this time, in ns, is too brief to end a wait."""
+        lasting_at = since + self.cluster.run.detection_ns
+        return not (
+            until >= lasting_at
+            or self.cluster.writes.served(since, lasting_at)
+            or any(start <= until and since <= end for start, end in self._interventions)
+            or any(start <= until for start in self._invoked_at.values())
+        )
+
     def _watch(self, window: Window, op: Op) -> None:
         """Notes whether the majority has converged, to schedule a snapshot and to track the recovery phases."""
         cluster = self.cluster
@@ -228,7 +263,12 @@ class Convergence:
             self._leaders_revision = cluster.leaders_revision
             self._converged = self.account.converged
             if self._converged:
+                if opened or not before:
+                    due = cluster.snapshot_due
+                    self._converged_at, self._time_left_ns = op.time, 0 if due == FOREVER else due - op.time
                 cluster.snapshot_due = FOREVER
+            elif before and not opened and self._time_left_ns and self._is_brief(self._converged_at, op.time):
+                cluster.snapshot_due = op.latest + self._time_left_ns
             elif before or opened:
                 since = window.leaderless_since if opened else op.latest
                 cluster.snapshot_due = since + self.bound_ns
@@ -303,17 +343,27 @@ class Convergence:
         if self.window is not None:
             self._judge_stretches(self.window, time)
         waiting = [*self.closed, *([self.window] if self.window is not None else [])]
-        self.cluster.intervals.forget(min([time, *(window.leaderless_since for window in waiting)]))
+        judged_until = min([time, *(window.leaderless_since for window in waiting)])
+        self.cluster.intervals.forget(judged_until)
+        while self._interventions and self._interventions[0][1] < judged_until:
+            self._interventions.popleft()
 
     def _judge_stretches(self, window: Window, until: int) -> None:
         """Judges the stretches without a leader that ended before this time, in ns."""
         intervals = self.cluster.intervals
         window.leaderless_since = max(window.leaderless_since, intervals.dropped_until)
-        for start, start_op, end, end_op in intervals.may_have_converged(
-            window.majority, window.leaderless_since, until
-        ):
+        window.brief = []
+        ahead = min(window.closed, until + self.cluster.run.detection_ns)  # to see whether the last leader lasts
+        leaderships = joined(intervals.may_have_converged(window.majority, window.leaderless_since, ahead))
+        for start, start_op, end, end_op in leaderships:
+            if start > max(until, window.leaderless_since):
+                break
             window.may_have_converged = True
+            if window.leaderless_since < start and end < window.closed and self._is_brief(start, end):
+                window.brief.append(Excuse(start, end, False))
+                continue
             self._judge(window, start, start_op, RECOVERED)
+            window.brief = []
             if min(end, until) >= window.leaderless_since:
                 window.leaderless_since = min(end, until)
                 if end <= until and end_op is not None:
@@ -372,12 +422,16 @@ class Convergence:
             for wait in suspect.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     ending = suspect.ending if wait.until == suspect.until else "and longer"
+                    brief = sum(wait.since <= led.since < wait.until for led in suspect.brief)
+                    fell = f"{plural(brief, 'leader')} fell within {seconds(self.cluster.run.detection_ns)} s; "
                     message = (
-                        f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s "
+                        f"{', '.join(members)} had no {'lasting' if brief else 'common'} leader "
+                        f"for {seconds(wait.until - wait.since)} s "
                         f"({ending}; {wait.describe_bound(bound_ns)}; from op {suspect.first_op}): "
-                        f"{suspect.description}"
+                        f"{fell if brief else ''}{suspect.description}"
                     )
                     numbers: dict[str, Any] = wait.numbers(bound_ns)
+                    numbers["brief_leaders"] = brief or None
                     numbers["leaders"] = suspect.leaders or None
                     numbers["recovered_s"] = seconds(wait.until) if ending == RECOVERED else None
                     ops, span = suspect.ops, (wait.since, wait.until)
@@ -465,6 +519,7 @@ def _describe_members(servers: ServerStates, members: list[str]) -> str:
 
 def _no_leader(of: Phrases) -> str:
     common = "common " if of.worst.numbers.get("leaders") else ""
+    common = "lasting " if of.worst.numbers.get("brief_leaders") else common
     return f"No {common}{of.words.leader} for {of.duration} with a healthy majority"
 
 

@@ -271,7 +271,7 @@ class ClientRecord:
         cost a third more.
         """
         tried = acknowledged = reads = 0
-        servers, open_reads, log = self.servers, self.open_reads, self.read_log
+        servers, open_reads, log, writes = self.servers, self.open_reads, self.read_log, self.cluster.writes
         invokes, commits, page, first = log.invokes, log.commits, self._page, self._page_start
         end = first + len(page)
         try:
@@ -299,6 +299,10 @@ class ClientRecord:
                             page[at] = ACKNOWLEDGED
                             commits[value] = op
                             acknowledged += 1
+                            if op.time > writes.no_gap_until:
+                                writes.acknowledge(op.time)
+                            elif op.time > writes.last:
+                                writes.last = op.time
                             if op.time - self.waiting_since > self.longest_wait[1] or not self.unanswered:
                                 self._time_acknowledgement(op.time)
                             else:
@@ -396,6 +400,7 @@ class ClientRecord:
             if status not in COMMITTED:
                 self._commit(value, status, op)
             self.acknowledged += 1
+            self.cluster.writes.acknowledge(op.time)
             page[at] = ACKNOWLEDGED
         elif op.type == "fail":
             _check_answer(value, status, (ACKNOWLEDGED,), "ok", "fail")

@@ -59,6 +59,7 @@ INCLUDED = (
     "checker/time_account.py",
     "checker/excuses.py",
     "checker/read_log.py",
+    "checker/write_log.py",
     "checker/convergence_watch.py",
     "checker/promises/*.py",
     "nemesis/scheduler.py",

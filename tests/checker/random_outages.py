@@ -51,13 +51,26 @@ class RandomOutages(RandomRun):
         self.elect()
 
     def linger(self, most_s: float) -> None:
-        interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot]
+        interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot, self.fall]
         interludes = self.rng.sample(interludes, self.rng.choice((1, 1, 2, 3)))
         interludes += [self.status, self.status, self.create] * bool(self.chance["witness"])
         for _ in range(self.rng.randrange(8 if self.chance["witness"] else 6)):
             self.wait(most_s)
             self.rng.choice(interludes)()
         self.wait(most_s)
+
+    def fall(self) -> None:
+        """A leader is elected, and soon falls.  It may acknowledge a write, or meet a fault without effects."""
+        self.elect()
+        self.wait(self.rng.choice((0.01, 0.1, 0.5)))
+        if self.rng.random() < 0.2:
+            self.create()
+        elif self.rng.random() < 0.2:
+            for step in ("start", "stop"):
+                self.do("step-down", {"fault": "ask", "step": step, "effects": []})
+        for host in self.voters:
+            if host not in self.down:
+                self.look(host)
 
     def hiccup(self) -> None:
         """A host is starved, or stands still.  The delay may be a stall, and may not be stated."""

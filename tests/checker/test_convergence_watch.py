@@ -217,3 +217,11 @@ def test_a_wiped_server_has_its_time_to_boot_in_which_to_rejoin(
     if rejoins_s is not None:
         story.follow("n1", "n3", 1, at=rejoins_s)
     assert ending(story, 3.1) == (outcome, about(ends_s))
+
+
+def test_leaders_that_fall_at_once_are_held_past_the_bound_without_their_time() -> None:
+    story = leader_cut_off(elected_s=None)
+    for number in range(9):
+        story.elect("n2", epoch=2 + number, at=3.0 + number, voters="n1 n2")
+        story.state("n2", at=3.15 + number)
+    assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * (CONVERGENCE_S + 4 * 0.1)))

@@ -101,6 +101,7 @@ def outage(story: Story, length_s: float) -> Story:
     """The story `good`, with another election from 7.6 s on, which takes this long."""
     story.drop("phase", 8.0)
     story.drop("end", 9.0)
+    story.create(6, at=7.55)  # n1 has followed only since 7.5 s
     for host in story.hosts:
         story.state(host, at=7.6)
     story.elect("n3", epoch=3, at=7.55 + length_s)

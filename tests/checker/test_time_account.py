@@ -511,3 +511,67 @@ def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
     for code in catalog.violation_types():
         promise, severity = catalog.promise_of(code), catalog.severity_of(code)
         assert any(f"`{code}`" in row and f"| `{promise}` | {severity} |" in row for row in rows), code
+
+
+def falling_leaders(led_s: float, leaders: int = 3, **run: Any) -> Story:
+    """From 3 s on, each election takes 2 s, and its leader lasts this long.  The last one stays."""
+    story = led(**run)
+    for number in range(leaders):
+        lost_s = BEGIN_S + number * (2 + led_s)
+        for host in EVERYONE:
+            story.state(host, at=lost_s)
+        story.elect("n3", epoch=2 + number, at=lost_s + 1.95)
+    return story
+
+
+def test_leaders_that_fall_at_once_only_stop_the_clock(tmp_path: Path) -> None:
+    verdict = judged(falling_leaders(0.1), tmp_path, epoch=4)
+    (violation,) = verdict.violations
+    assert [violation.numbers[name] for name in ("duration_s", "waited_s", "brief_leaders")] == [6.2, 6.0, 2]
+    assert violation.time == 6_300_000_000
+    assert verdict.headline == "Invalid: No lasting leader for 6.2 s with a healthy majority."
+    assert violation.message.endswith("2 leaders fell within 0.2 s; none of them leads: n1, n2, n3 are LOOKING")
+
+
+@pytest.mark.parametrize("proof", ["time", "write", "fault", "stall"])
+def test_what_makes_a_leadership_end_the_wait(proof: str, tmp_path: Path) -> None:
+    story = falling_leaders(0.21 if proof == "time" else 0.1, leaders=2)
+    if proof == "write":
+        story.create(2, at=5.05)
+    elif proof == "fault":
+        story.fault("ask", "step-down", [], begin=5.05, end=5.08)
+    elif proof == "stall":
+        story.add("n3", "info", "starved", {"late_ns": 300_000_000}, at=5.05)
+        story.add("n3", "info", "recovered", {}, at=5.4)
+    assert judged(story, tmp_path, epoch=3).valid is True
+
+
+@pytest.mark.parametrize("attempt", ["write", "fault"])
+def test_a_write_or_a_fault_that_failed_does_not_end_the_wait(attempt: str, tmp_path: Path) -> None:
+    story = falling_leaders(0.1, leaders=2)
+    if attempt == "write":
+        story.create(2, at=5.05, type="fail")
+    for step, at in (("invoke", 5.05), ("fail", 5.07)) if attempt == "fault" else ():
+        story.add("nemesis", step, "step-down", {"fault": "ask", "step": "start", "effects": []}, at=at)
+    assert judged(story, tmp_path, epoch=3).broken == ["convergence"]
+
+
+def test_leaders_that_fall_at_once_for_ten_minutes_are_one_wait(tmp_path: Path) -> None:
+    story = falling_leaders(0.1, leaders=150)
+    story.phase("end", at=400)
+    story.end(at=401)
+    (violation,) = check(story.write(tmp_path / "history.jsonl")).violations
+    assert violation.numbers["brief_leaders"] == 149
+
+
+def test_leaders_that_crash_at_once_leave_one_stretch_unexplained(tmp_path: Path) -> None:
+    story = led()
+    for number in range(2):
+        lost_s = BEGIN_S + number * 2.1
+        story.stopped("n3", at=lost_s)
+        story.started("n3", at=lost_s + 0.1)
+        for host in EVERYONE:
+            story.state(host, at=lost_s + 0.2)
+        story.elect("n3", epoch=2 + number, at=lost_s + 1.95)
+    results = {result.name: result for result in judged(story, tmp_path, epoch=3).results}
+    assert [reason.code for reason in results["convergence"].unknown] == ["crashed"]

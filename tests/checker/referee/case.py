@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
-from itertools import accumulate
+from itertools import accumulate, takewhile
 
 from tests.checker.referee.cluster import (
     FOREVER,
@@ -17,6 +17,7 @@ from tests.checker.referee.cluster import (
     earliest,
     effects_of,
     fields_of,
+    is_client,
     is_established,
     latest,
     periods,
@@ -166,6 +167,22 @@ class Case:
         return {period.host for period in self.periods} >= voters and not any(
             snapshot.situation.healthy & voters - self.starved_after(n) for n, snapshot in enumerate(self.snapshots)
         )
+
+    @cached_property
+    def is_written(self) -> bool:
+        """Whether clients write to this group."""
+        before_phases = takewhile(lambda op: (op["process"], op["f"]) != ("controller", "phase"), self.ops)
+        created = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
+        return bool(self.group == [None, *(self.value.get("groups") or ()), *created][-1])
+
+    @cached_property
+    def acknowledged(self) -> list[int]:
+        """The times at which this group acknowledged writes."""
+        oks = [op for op in self.ops if is_client(op) and (op["f"], op["type"]) == ("create", "ok")]
+        return list(accumulate((op["time"] for op in oks), max)) if self.is_written else []
+
+    def wrote_soon_after(self, time: float) -> bool:
+        return any(time <= acknowledged <= time + self.detection for acknowledged in self.acknowledged)
 
     # What is missing must not accuse
 

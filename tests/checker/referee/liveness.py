@@ -187,9 +187,7 @@ def statuses(case: Case, hosts: Hosts, time: Interval) -> list[Value]:
 
 def writes(case: Case, hosts: Hosts, time: Interval) -> Iterator[tuple[str, Interval]]:
     """The server and the time of each create that went through these hosts and lies wholly within a time."""
-    before_phases = takewhile(lambda op: (op["process"], op["f"]) != ("controller", "phase"), case.ops)
-    created = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
-    if case.group != [None, *(case.value.get("groups") or ()), *created][-1]:
+    if not case.is_written:
         return
     invoked: dict[tuple[int, int], float] = {}
     for op in case.ops:
@@ -299,6 +297,39 @@ def may_have_converged(
     return overlaps
 
 
+def interventions(case: Case) -> Iterator[Interval]:
+    """The starts of faults that did not fail, and the beginnings of the phase `end`."""
+    invoked: dict[str, float] = {}
+    for op in case.sorted:
+        if op["process"] == "nemesis" and op["value"]["step"] == "start":
+            begin = invoked.pop(op["value"]["fault"], op["time"])
+            if op["type"] == "invoke":
+                invoked[op["value"]["fault"]] = op["time"]
+            elif op["type"] != "fail":
+                yield begin, op["time"]
+        elif (op["process"], op["f"]) == ("controller", "phase") and op["value"]["phase"] == "end":
+            yield op["time"], op["time"]
+    yield from ((begin, FOREVER) for begin in invoked.values())
+
+
+def without_brief(case: Case, window: Span, led: list[Interval]) -> list[Interval]:
+    """Returns the leaderships that end a wait.  The others join the times in which the window's clock stops."""
+    leaderships: list[Interval] = []
+    for begin, end in sorted(led):
+        if leaderships and begin <= leaderships[-1][1]:
+            leaderships[-1] = (leaderships[-1][0], max(end, leaderships[-1][1]))
+        else:
+            leaderships.append((begin, end))
+    brief = [
+        (begin, end)
+        for begin, end in leaderships
+        if window.begin < begin and end < min(window.end, begin + case.detection) and not case.wrote_soon_after(begin)
+        if not any(first <= end and begin <= last for first, last in interventions(case))
+    ]
+    window.failed += brief
+    return [leadership for leadership in leaderships if leadership not in brief]
+
+
 def convergence(case: Case) -> str:
     settings = case.value["settings"]
     bound = case.bound(
@@ -314,7 +345,7 @@ def convergence(case: Case) -> str:
     for window in measured(case, [snapshot.situation.majority for snapshot in case.snapshots], of_leader=False):
         led = may_have_converged(case, intervals_by_host, window.hosts)
         tested |= any(begin <= window.end and window.begin <= end for begin, end in led)
-        for time in outside((window.begin, window.end), led):
+        for time in outside((window.begin, window.end), without_brief(case, window, led)):
             more, saved = accuse(case, window, time, bound, of_leader=False)
             ran_out += more
             contradicted |= saved

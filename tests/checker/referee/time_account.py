@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import accumulate
 
@@ -68,23 +68,25 @@ class Stretch:
     time: Interval
     invoked: list[Interval]
     """The times in which an `invoke` excused it."""
+    brief: list[Interval] = field(default_factory=list)
 
 
 def explains(case: Case, stretch: Stretch, bound: float) -> bool:
     time = (stretch.time[0], min(stretch.time[1], case.known_until()))
     bound = case.grown(bound, time)
-    if length([time]) <= bound:
+    leaderless = length(outside(time, stretch.brief))
+    if leaderless <= bound:
         return True
     periods = [period for period in case.periods if period.host in stretch.hosts]
-    excused = [*stretch.invoked, *(period.known_lost for period in periods)]
-    stops = [*stretch.invoked, *(period.known_lost for period in periods if not case.is_stall(period))]
+    excused = [*stretch.invoked, *stretch.brief, *(period.known_lost for period in periods)]
+    stops = [*stretch.invoked, *stretch.brief, *(period.known_lost for period in periods if not case.is_stall(period))]
     stalls = [period for period in periods if case.is_stall(period)]
     early = [period.known_lost if period.stood_still else period.by_time for period in stalls]
     ends = [period.by_time[1] for period in stalls]
     late = [(a, b) if end == FOREVER else (end - (b - a), end) for (a, b), end in zip(early, ends, strict=True)]
     return (
-        length([time]) - length(outside(time, excused)) <= bound
-        and length([time]) <= 3 * bound
+        leaderless - length(outside(time, excused)) <= bound
+        and leaderless <= 3 * bound
         and all(length(outside(wait, stops)) <= bound for wait in [*outside(time, early), *outside(time, late)])
     )
 
@@ -163,12 +165,37 @@ class Account:
             members = snapshots[n].verified.majority if counts else members
             yield members
 
+    def is_brief(self, first: int, over: int, members: list[Hosts | None]) -> bool:
+        """Whether the stretch before place `first` goes on at `over`, although the group was led in between."""
+        case, (begin, end) = self.case, self.between(first, over)
+        last = case.snapshots[over]
+        return (
+            not {self.states[first - 1], self.states[over]} & {"led", "faulted"}
+            and len(set(members[first - 1 : over + 1])) == 1
+            and end - begin < case.detection
+            and not case.wrote_soon_after(begin)
+            and last.phase != "end"
+            and not (last.faults.under_way and last.situation.majority)
+            and not any(
+                op["type"] == "ok" and op["value"]["step"] == "start" and op["value"].get("evidence")
+                for op in case.sorted[first + 1 : over + 1]
+            )
+        )
+
     def stretches(self) -> Iterator[Stretch]:
-        snapshots = self.case.snapshots
-        leaderless = [state not in ("led", "faulted") for state in self.states]
-        for first, over in spans(list(zip(leaderless, self.members(), strict=True))):
+        snapshots, members = self.case.snapshots, list(self.members())
+        brief = [
+            (first, over)
+            for first, over in spans(self.states)
+            if self.states[first] == "led" and first and over is not None and self.is_brief(first, over, members)
+        ]
+        leaderless = [
+            state not in ("led", "faulted") or any(first <= n < over for first, over in brief)
+            for n, state in enumerate(self.states)
+        ]
+        for first, over in spans(list(zip(leaderless, members, strict=True))):
             if leaderless[first]:
-                places = range(first, len(snapshots) if over is None else over)
+                places = [n for n in range(first, len(snapshots) if over is None else over) if self.states[n] != "led"]
                 voters = self.case.ensemble.voters
                 hosts = {
                     h
@@ -180,7 +207,7 @@ class Account:
                     for n in places
                     if self.states[n] == "excused" and snapshots[n].situation.majority is None
                 ]
-                yield Stretch(frozenset(hosts), self.between(first, over), invoked)
+                yield Stretch(frozenset(hosts), self.between(first, over), invoked, [self.between(*b) for b in brief])
 
     def boots(self, host: str) -> Iterator[float]:
         """How long each boot of a server took."""
