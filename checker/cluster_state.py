@@ -134,6 +134,9 @@ class ClusterState(ServerStates):
         created: For one of many groups, when it was created, in nanoseconds of the run.
     """
 
+    first_leader_at: int | None = None
+    """The run time, in ns, at which the group first had a leader.  The `TimeAccount` sets it."""
+
     def __init__(self, run: RunOp, horizon: int = FOREVER, created: int | None = None) -> None:
         hosts = run.ensemble
         self.fault_state = FaultState(run)

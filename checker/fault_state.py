@@ -147,6 +147,9 @@ class ChangedData:
 class FaultState:
     """The faults and the server processes of `run`, after the ops so far."""
 
+    shutdown_at: int = FOREVER
+    """The run time, in ns, at which the phase `end` began."""
+
     def __init__(self, run: RunOp) -> None:
         self.effects = effects = run.effects
         self.phase: str | None = None
@@ -215,6 +218,8 @@ class FaultState:
         if type(value) is Phase:
             self.phase = value.phase
             self.starvation.all_phase = self.starvation.now
+            if value.phase == "end":
+                self.shutdown_at = min(self.shutdown_at, op.time)
         elif type(value) is End:
             self.ended = op.time
         elif type(value) is not GroupOp and type(value) not in CANDIDATE_TYPES:

@@ -41,7 +41,7 @@ class GroupVerdict(msgspec.Struct, omit_defaults=True):
     longest_without_leader_s: float
     """The longest wait that was judged."""
     longest_leaderless_s: float
-    """The longest real time without a leader."""
+    """The longest real time without a leader, after the first one."""
     label: str = ""
     """What people call it, such as "stream orders", if its own name says little."""
 
@@ -134,7 +134,11 @@ def _list_groups(groups: list[str], labels: Mapping[str, str]) -> str:
 def _merge_stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
     merged: dict[str, Any] = {}
     for one in stats:
+        if "leaderless_from_s" in one and one["longest_leaderless_s"] > merged.get("longest_leaderless_s", -1):
+            merged["leaderless_from_s"] = one["leaderless_from_s"]
         for name, number in one.items():
+            if name == "leaderless_from_s":
+                continue
             if isinstance(number, dict):
                 merged[name] = _merge_stats([merged.get(name, {}), number])
                 continue

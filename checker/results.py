@@ -138,6 +138,24 @@ def seconds(ns: int) -> float:
     return round(ns / 1e9, 3)
 
 
+def format_duration(length_s: float) -> str:
+    """Formats a length of time.  Every output uses it, so that one figure reads the same everywhere.
+
+    >>> [format_duration(length_s) for length_s in (0.412, 3.214, 125, 3720, 442_800)]
+    ['412 ms', '3.21 s', '2 min 5 s', '1 h 2 min', '5 days 3 h']
+    """
+    if length_s < 1:
+        return f"{length_s * 1000:.0f} ms"
+    if length_s < 60:
+        return f"{length_s:.2f} s"
+    whole_s = int(length_s + 0.5)
+    if whole_s < 3600:
+        return f"{whole_s // 60} min {whole_s % 60} s"
+    if whole_s >= 2 * 86_400:
+        return f"{whole_s // 86_400} days {whole_s % 86_400 // 3600} h"
+    return f"{whole_s // 3600} h {whole_s % 3600 // 60} min"
+
+
 def format_age(age_s: float) -> str:
     """Formats how stale a read was.
 

@@ -16,7 +16,7 @@ from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.inconclusive import FAULTS_UNKNOWN
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.promises.interface import Promise
-from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -27,45 +27,44 @@ HEADLINE_WORDS_MAX = 16
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
-    """The times that every summary gives, in seconds, for one run or for many."""
+    """The times that every output gives, in seconds, for one run or for many.  None stands for not measured."""
 
-    leaderless_s: Bound = 0.0
-    """The longest real time without a leader, whatever caused it."""
+    leaderless_s: Bound | None = None
+    """The longest outage: the longest time without a leader between the first leader and the start of our shutdown,
+    whatever caused it."""
     wait_s: Bound | None = None
-    """The longest wait that `convergence` judged; None where it is not judged.  It can exceed `leaderless_s`, since it
-    lasts until every member of the healthy majority follows the leader."""
+    """The longest wait that counted against the bound of `convergence`.  It is no outage, so only programs get it."""
     without_write_s: Bound | None = None
-    """The longest time in which clients tried to write, and no write was acknowledged; None if none tried."""
+    """The longest time, in the same span, in which clients tried to write and no write was acknowledged."""
+    boot_s: Bound | None = None
+    """The time from the first start until the first leader."""
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
         """Reads the times from the results of `convergence` or `takeover`, and of `durability`."""
         judged = {result.name: result.stats for result in results if result.judged}
         measured = {result.name: result.stats for result in results}
+        liveness = measured.get("convergence", measured.get("takeover", {}))
         return cls(
-            measured.get("convergence", measured.get("takeover", {})).get("longest_leaderless_s", 0.0),
+            liveness.get("longest_leaderless_s"),
             judged.get("convergence", {}).get("longest_without_leader_s"),
             measured.get("durability", {}).get("longest_without_write_s"),
+            liveness.get("longest_boot_s"),
         )
 
     def __or__(self, other: LongestTimes) -> LongestTimes:
         """Returns the maximum of each time."""
-        return LongestTimes(
-            max(self.leaderless_s, other.leaderless_s),
-            _longer(self.wait_s, other.wait_s),
-            _longer(self.without_write_s, other.without_write_s),
-        )
+        return LongestTimes(*map(_longer, msgspec.structs.astuple(self), msgspec.structs.astuple(other)))
 
     @property
     def sentence(self) -> str:
-        """The times as a sentence or two; empty if nothing was measured."""
-        wait = f"; longest wait until all healthy servers followed one: {self.wait_s} s"
-        sentences = []
-        if self.leaderless_s or self.wait_s is not None:
-            sentences += [f"Longest time without a leader: {self.leaderless_s} s{'' if self.wait_s is None else wait}."]
-        if self.without_write_s is not None:
-            sentences += [f"Longest time without an acknowledged write: {self.without_write_s} s."]
-        return " ".join(sentences)
+        """The times as short sentences; empty if nothing was measured."""
+        times_s = {
+            "Longest time without a leader": self.leaderless_s,
+            "Longest time without an acknowledged write": self.without_write_s,
+            "Boot, until the first leader": self.boot_s,
+        }
+        return " ".join(f"{name}: {format_duration(time_s)}." for name, time_s in times_s.items() if time_s is not None)
 
 
 def _longer(one_s: float | None, other_s: float | None) -> float | None:

@@ -18,8 +18,8 @@ count (`checker.promises.convergence`).  Nothing else ends it:
 The account can only acquit.  A stretch that is longer than the bound, and that excuses do not explain, makes the run
 unknown.  Violations come from the promises, which count only what is certain despite clock errors.
 
-It also measures the real time without a leader, whatever its cause.  Verdicts, reports, `failover` and
-campaigns all use that measure.
+It also measures the real time without a leader, whatever its cause, until our shutdown begins.  The time before the
+first leader is the *boot*, and each later one an *outage*.  Verdicts, reports, `failover` and campaigns all use that.
 
 Memory: the stretches that are longer than the bound, at most 1,000.
 """
@@ -44,6 +44,13 @@ UNOBSERVED: Final = "unobserved"
 
 SPANS_MAX: Final = 1000
 """Maximum number of long stretches, of suspected violations, and of failed steps within one, that are kept."""
+
+OUTAGE_LABELS: Final = {
+    "longest_leaderless_s": "longest time without a leader",
+    "leaderless_from_s": "that time began at",
+    "longest_boot_s": "boot, until the first leader",
+}
+"""The labels of `outage_stats`."""
 
 FAILED_STEP_MAX_NS: Final = 60_000_000_000
 """A step of the nemesis that fails within this time stops the clock without restarting it."""
@@ -131,9 +138,10 @@ class TimeAccount:
         """Whether the healthy majority has converged."""
         self.leaderless_since: int | None = None
         """The run time, in ns, since which the group has had no leader; None while it has one."""
-        self.longest_leaderless_ns = 0
+        self.longest_outage = (0, 0)
+        """The longest finished time without a leader after the first leader, as (since, until) in ns of the run."""
         self.outages: list[tuple[int, int]] = []
-        """The finished times without a leader, as (since, until) in ns of the run."""
+        """The finished times without a leader, the boot among them, as (since, until) in ns of the run."""
         self.stretch: WaitingStretch | None = None
         """The stretch that is in progress."""
         self.elections: list[tuple[int, int, bool]] = []
@@ -216,7 +224,7 @@ class TimeAccount:
         if stopped and fault_state.phase == "end" and not voter_set.quorum(voter_set.voters & ~fault_state.stopped):
             self.close(now)
         elif self._opened_at is None and (cluster.with_state | booting) & voter_set.voters:
-            self._opened_at, self._is_open = now, True
+            self._opened_at, self._is_open, self.leaderless_since = now, True, now
         if not self._is_open:
             return
         if booting != self._booting or self._unseen or self._boot_ns or (booting and fault_state.verified):
@@ -294,10 +302,22 @@ class TimeAccount:
             self.leaderless_since = now if since is None else since
             return
         self.leaderless_since = None
-        if since is not None and now > since:
-            self.longest_leaderless_ns = max(self.longest_leaderless_ns, now - since)
-            if self._record:
-                self.outages.append((since, now))
+        if since is None:
+            return
+        until = min(now, self.cluster.fault_state.shutdown_at)
+        if self._record and until > since:
+            self.outages.append((since, until))
+        if self.cluster.first_leader_at is None:
+            self.cluster.first_leader_at = now if self._is_open and until == now else None
+        elif until - since > self.longest_outage[1] - self.longest_outage[0]:
+            self.longest_outage = (since, until)
+
+    def outage_stats(self) -> dict[str, float]:
+        """Returns the figures of a closed account; none if the group never had a leader."""
+        led_at = self.cluster.first_leader_at
+        if led_at is None or self._opened_at is None:
+            return {}
+        return outage_stats(led_at - self._opened_at, self.longest_outage)
 
     def _time_election(self, now: int, has_leader: bool) -> None:
         since, has_majority = self.electing_since, self.cluster.majority is not None
@@ -342,6 +362,16 @@ class TimeAccount:
             Reason("slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({bound})", (host,))
             for host, boot_ns in sorted(self.slow_boots.items())
         ]
+
+
+def outage_stats(boot_ns: int, longest_outage: tuple[int, int]) -> dict[str, float]:
+    """Returns the `Result.stats` that `summary.LongestTimes` reads.  The outage is (since, until) in ns."""
+    since, until = longest_outage
+    return {
+        "longest_leaderless_s": seconds(until - since),
+        "leaderless_from_s": seconds(since),
+        "longest_boot_s": seconds(boot_ns),
+    }
 
 
 def overlaps(stretch: WaitingStretch, spans: Iterable[tuple[int, int]]) -> bool:

@@ -83,17 +83,25 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def longest(self) -> LongestTimes:
-        """The longest times without a leader and without an acknowledged write, and the longest judged wait."""
+        """The longest times without a leader and without an acknowledged write, and the time of the boot."""
         return LongestTimes.of(self.results)
+
+    @property
+    def without_leader(self) -> tuple[int, int] | None:
+        """When the longest time without a leader began and ended, in ns; None if there never was a leader."""
+        return self._span("leaderless_from_s", "longest_leaderless_s")
 
     @property
     def without_write(self) -> tuple[int, int] | None:
         """When the longest time without an acknowledged write began and ended, in ns; None if no client wrote."""
-        stats = next((result.stats for result in self.results if "without_write_from_s" in result.stats), None)
+        return self._span("without_write_from_s", "longest_without_write_s")
+
+    def _span(self, start: str, length: str) -> tuple[int, int] | None:
+        stats = next((result.stats for result in self.results if start in result.stats), None)
         if stats is None:
             return None
-        since = round(stats["without_write_from_s"] * 1e9)
-        return since, since + round(stats["longest_without_write_s"] * 1e9)
+        since = round(stats[start] * 1e9)
+        return since, since + round(stats[length] * 1e9)
 
     @property
     def violations(self) -> list[Violation]:

@@ -36,7 +36,16 @@ from onethrone.checker.promises.interface import FromRecord, Promise, ViolationT
 from onethrone.checker.results import Reason, Result, seconds
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import Act, Started
-from onethrone.checker.time_account import EXCUSED, FAULTED, LED, UNOBSERVED, WAITING, WaitingStretch
+from onethrone.checker.time_account import (
+    EXCUSED,
+    FAULTED,
+    LED,
+    OUTAGE_LABELS,
+    UNOBSERVED,
+    WAITING,
+    WaitingStretch,
+    outage_stats,
+)
 
 FOLDED_MAX_NS = 30 * 10**9
 """The longest time for which a candidate's acts may all be folded."""
@@ -207,9 +216,17 @@ class _Takeover:
             "takeovers": len(moves),
             "takeover_times_s": [seconds(self._idle_before_ns(leadership)) for leadership in moves[:TIMES_MAX]],
             "longest_wait_s": seconds(self._longest_wait_ns),
-            "longest_leaderless_s": seconds(max((until - since for since, until in self._idle), default=0)),
+            **self._outage_stats(),
             "account_s": {state: seconds(ns) for state, ns in account.items()},
         }
+
+    def _outage_stats(self) -> dict[str, float]:
+        """The boot lasts from the first start of a candidate until the first act."""
+        if self._begin == self._end:
+            return {}
+        started = min([self._begin, *(starts[0] for starts in self._starts.values() if starts)])
+        longest = max(self._idle, key=lambda idle: idle[1] - idle[0], default=(0, 0))
+        return outage_stats(self._begin - started, longest)
 
     def _idle_before_ns(self, leadership: Leadership) -> int:
         """The length of the idle time that the leadership's first act ended; 0 if somebody else still acted."""
@@ -242,8 +259,8 @@ PROMISE = Promise(
     stat_labels={
         "bound_s": "time bound",
         "takeover_times_s": "time without a leader before each",
-        "longest_wait_s": "longest wait that was judged",
-        "longest_leaderless_s": "longest time without a leader",
+        "longest_wait_s": "longest wait that counted against the bound",
+        **OUTAGE_LABELS,
         "led_s": "time with a leader",
         "waiting_s": "time waiting for a takeover",
         "faulted_s": "time in which faults allowed none",
@@ -251,5 +268,5 @@ PROMISE = Promise(
         "unobserved_s": "time waiting for the store",
     },
     condition="nobody takes over",
-    held=lambda summary: f"no takeover took more than {summary.result.stats['bound_s']} s once it was possible",
+    held=lambda summary: f"every possible takeover came within the bound of {summary.result.stats['bound_s']} s",
 )

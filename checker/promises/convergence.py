@@ -61,7 +61,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
 from onethrone.checker.schema import SORTED_TYPES, RunOp
-from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, TimeAccount, overlaps
+from onethrone.checker.time_account import FAILED_STEP_MAX_NS, OUTAGE_LABELS, SPANS_MAX, TimeAccount, overlaps
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 RECOVERY_PHASES: Final = {
@@ -459,7 +459,7 @@ class Convergence:
             "proving": self.proving,
             "short": self.short,
             "longest_without_leader_s": seconds(max([self.longest_ns, *waits])),
-            "longest_leaderless_s": seconds(account.longest_leaderless_ns),
+            **account.outage_stats(),
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
         reasons = [*self._doubts(), *account.boot_reasons()]
@@ -524,12 +524,17 @@ def _no_leader(of: Phrases) -> str:
 
 
 def _held(summary: PromiseSummary) -> str:
-    return f"no healthy majority waited more than {summary.result.stats['bound_s']} s for a {summary.words.leader}"
+    return (
+        f"every healthy majority had a {summary.words.leader} within the bound of {summary.result.stats['bound_s']} s"
+    )
 
 
 def _went_without_leader(result: Result) -> bool:
     """A system that does not claim the promise may report no followers.  That alone does not break it."""
-    return bool(result.stats.get("longest_leaderless_s", 0) > result.stats.get("bound_s", 0))
+    stats = result.stats
+    if "longest_boot_s" not in stats:  # it never had a leader
+        return True
+    return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) > stats["bound_s"])
 
 
 NO_LEADER = ViolationType(
@@ -558,8 +563,8 @@ PROMISE = Promise(
         "windows": "periods with a connected majority",
         "proving": "periods that tested it",
         "short": "periods too short to tell",
-        "longest_without_leader_s": "longest time to agree on a leader",
-        "longest_leaderless_s": "longest time without a leader",
+        "longest_without_leader_s": "longest wait that counted against the bound",
+        **OUTAGE_LABELS,
         "led_s": "time with a leader",
         "waiting_s": "time waiting to agree",
         "faulted_s": "time in which faults left no majority",

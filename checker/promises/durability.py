@@ -215,7 +215,10 @@ class ClientRecord:
         self.waiting_since = FOREVER
         """Since when clients have been trying to write without an acknowledgement, in ns; FOREVER if they have not."""
         self.longest_wait = (0, 0)
-        """The longest such time so far: its start and its length, in ns."""
+        """The longest such time so far but the first: its start and its length, in ns."""
+        self._first_wait: tuple[int, int] | None = None
+        """The start and the end of the first, which may include the boot."""
+        self._shutdown_at = FOREVER
         self._last_attempt = 0
         self.open_reads: dict[tuple[Process, str | None], tuple[Op, str | None, list[int]]] = {}
         """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
@@ -249,8 +252,6 @@ class ClientRecord:
         Raises:
             InvalidValue: A client's op is malformed.  The error has its `index`.
         """
-        # The first create after a phase goes to `_feed_client`, which alone notes the time of every attempt.
-        self._page_start, self._page = 0, bytearray()
         while (op := self._feed_ordinary(ops, others)) is not None:
             if op.process == "controller":
                 if op.f == "phase" and type(op.value) is dict:
@@ -292,6 +293,7 @@ class ClientRecord:
                                 page[at] = TRIED
                                 tried += 1
                                 self.unanswered += 1
+                                self._last_attempt = op.time
                                 if self.waiting_since == FOREVER:
                                     self.waiting_since = op.time
                                 continue
@@ -333,6 +335,7 @@ class ClientRecord:
     def _on_phase(self, op: Op) -> None:
         if op.value.get("phase") == "end":
             self._stop_waiting(op.time)
+            self._shutdown_at = min(self._shutdown_at, op.time)
         elif op.value.get("phase") == "storm":  # after a test's checkpoint: its reads say nothing about later faults
             self.final_reads.clear()
             self.failed_final_reads.clear()
@@ -377,9 +380,20 @@ class ClientRecord:
         self.unanswered = max(0, self.unanswered - 1)
 
     def _stop_waiting(self, time: int) -> None:
-        if time - self.waiting_since > self.longest_wait[1]:
+        time = min(time, self._shutdown_at)
+        if self._first_wait is None and time > self.waiting_since:
+            self._first_wait = (self.waiting_since, time)
+        elif time - self.waiting_since > self.longest_wait[1]:
             self.longest_wait = (self.waiting_since, time - self.waiting_since)
         self.waiting_since = FOREVER
+
+    def _wait_stats(self) -> dict[str, float]:
+        """The longest time without an acknowledged write, between the first leader and our shutdown."""
+        self._stop_waiting(self._last_attempt)
+        since, until = self._first_wait or (0, 0)
+        since = max(since, self.cluster.first_leader_at or 0)
+        since, length_ns = (since, until - since) if until - since >= self.longest_wait[1] else self.longest_wait
+        return {"longest_without_write_s": seconds(length_ns), "without_write_from_s": seconds(since)}
 
     def _create(self, op: Op) -> None:
         value = op.value
@@ -585,9 +599,7 @@ class ClientRecord:
             "servers_read_at_the_end": sorted(self.final_reads),
         }
         if self.tried:
-            self._stop_waiting(self._last_attempt)
-            since, length_ns = self.longest_wait
-            stats |= {"longest_without_write_s": seconds(length_ns), "without_write_from_s": seconds(since)}
+            stats |= self._wait_stats()
         return self.violations.result(stats, reasons)
 
 

@@ -313,7 +313,8 @@ class _CoverageReader:
     def _count_election(self, account: TimeAccount) -> None:
         if account.elections:
             since, until, elected = account.elections.pop()
-            if elected:  # a majority that was broken up before it had a leader says nothing about election times
+            # A majority that was broken up before it had a leader says nothing about election times.
+            if elected and until <= account.cluster.fault_state.shutdown_at:
                 self._coverage.record_election((until - since) / 1e6, self._election_after, since / 1e9)
         if account.electing_since is not None and not self._electing:
             self._election_after = self._after

@@ -77,8 +77,10 @@ def _count(
 ) -> None:
     complete = ending == "complete"
     outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown", aborted=ending == "aborted")
-    outcome.note_checked(verdict)
     outcome.summary, outcome.words = verdict.summary, verdict.words
+    if outcome.aborted:
+        return
+    outcome.note_checked(verdict)
     if not job.bug:
         outcome.longest = verdict.longest
     outcome.limited = Limited.of(verdict, outcome.folder)
@@ -100,7 +102,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
 
     with warn_on_error(f"{run}: its coverage cannot be counted"):
         outcome.system = system_and_version(run)
-        if not job.bug:
+        if not job.bug and not outcome.aborted:
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder

@@ -1,7 +1,8 @@
 """The outcome of a job: one run on hosts, or the sum of a batch of simulated runs.
 
 Each run is exactly one of `valid`, `invalid`, `unknown` or `aborted`. A run is *aborted* when the campaign itself
-stopped it, because the controller was killed or interrupted. Its violations count, but what it failed to show does not.
+stopped it, because the controller was killed or interrupted. It adds nothing to any sum but that of the disk space.
+If it had broken a promise by then, it is invalid, and counts like any other run.
 A run that hung, or in which the harness failed, is unknown and listed in `harness`.
 
 Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from onethrone.checker.results import format_duration
 from onethrone.harness.campaign import by_system
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan
@@ -17,8 +18,8 @@ if TYPE_CHECKING:  # the controller reads no runs
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures in the result."""
 _HEADINGS = (
-    ("", "", "", "longest time", "longest wait until all", "longest time"),
-    ("verdict", "system", "failed", "without a leader", "healthy servers follow", "without a write"),
+    ("", "", "", "longest time", "longest time", "longest"),
+    ("verdict", "system", "failed", "without a leader", "without a write", "boot"),
 )
 
 
@@ -48,7 +49,8 @@ def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
     rows: list[tuple[str, ...]] = [*_HEADINGS]
     for system in systems:
         longest = system.counts.longest
-        times = (f"{s:.1f} s" if s else "" for s in (longest.leaderless_s, longest.wait_s, longest.without_write_s))
+        times_s = (longest.leaderless_s, longest.without_write_s, longest.boot_s)
+        times = ("" if time_s is None else format_duration(time_s) for time_s in times_s)
         rows.append((system.word, system.name, str(system.rate) if system.rate.runs else "no runs", *times))
     columns = [column for column in zip(*rows, strict=True) if any(column[len(_HEADINGS) :])]
     return [f"  {line}" for line in aligned(list(zip(*columns, strict=True))) if line] if columns else []

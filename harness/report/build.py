@@ -17,6 +17,7 @@ from typing import Any
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.results import Violation
+from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
@@ -199,8 +200,10 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "hosts": list(run.hosts.values()),
         "faults": _fault_table(timeline),
         "clients": run.clients.view(),
+        "longest_without_leader": verdict.without_leader,
         "longest_without_write": verdict.without_write,
-        "leaders": _leader_metrics(timeline, outages, verdict),
+        "boot_ns": None if verdict.longest.boot_s is None else round(verdict.longest.boot_s * 1e9),
+        "leaders": _leader_metrics(timeline, account, verdict),
         "changes": who_led.changes,
         "elections": who_led if isinstance(who_led, ElectionView) else None,
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
@@ -325,19 +328,15 @@ def _fault_table(timeline: Timeline) -> dict[str, Any]:
     }
 
 
-def _leader_metrics(timeline: Timeline, outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:
-    """Those of the timeline's group, and the longest time without a leader of another group if that is longer."""
-    longest = max(outages, key=lambda outage: outage[1] - outage[0], default=(0, 0))
-    longest_ns = longest[1] - longest[0]
-    of_all_ns = round(verdict.longest.leaderless_s * 1e9)
-    is_elsewhere = bool(verdict.groups) and of_all_ns > longest_ns + 1_000_000  # the verdict rounds to milliseconds
+def _leader_metrics(timeline: Timeline, account: TimeAccount, verdict: Verdict) -> Row:
+    """Those of the timeline's group, and whether another group had the longest time without a leader."""
+    figures, first_leader_at = account.outage_stats(), account.cluster.first_leader_at
+    outages = [] if first_leader_at is None else [outage for outage in account.outages if outage[0] >= first_leader_at]
     return {
         "leaderships": len(timeline.leaderships_of(timeline.group)),
         "leaderless_ns": sum(until - since for since, until in outages),
-        "longest_wait_ns": round((verdict.longest.wait_s or 0) * 1e9),
-        "longest_ns": longest_ns,
-        "longest": longest,
-        "longer_elsewhere_ns": of_all_ns if is_elsewhere else 0,
+        "is_longest_elsewhere": bool(verdict.groups)
+        and figures.get("longest_leaderless_s") != verdict.longest.leaderless_s,
     }
 
 

@@ -9,6 +9,8 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.results import format_duration, seconds
+
 US = 1_000
 """Nanoseconds in a microsecond, the unit of the page's data."""
 _MS = 1_000_000
@@ -101,15 +103,4 @@ def timestamp(ns: int | None) -> str:
 
 def duration(ns: int | None) -> str:
     """A length of time: `412 ms`, `3.21 s`, `2 min 5 s`, `1 h 2 min`, `5 days 3 h`."""
-    if ns is None:
-        return "–"
-    if ns < _S:
-        return f"{ns / _MS:.0f} ms"
-    if ns < 60 * _S:
-        return f"{ns / _S:.2f} s"
-    seconds = (ns + _S // 2) // _S
-    if seconds < 3600:
-        return f"{seconds // 60} min {seconds % 60} s"
-    if seconds >= 2 * 86_400:
-        return f"{seconds // 86_400} days {seconds % 86_400 // 3600} h"
-    return f"{seconds // 3600} h {seconds % 3600 // 60} min"
+    return "–" if ns is None else format_duration(seconds(ns))

@@ -53,8 +53,6 @@ class LeaseView(NamedTuple):
     limits: list[LimitRow]
     """The longest first."""
     limit_count: int
-    longest_gap: tuple[int, int] | None
-    """The longest time in which nobody acted."""
     longest_overlap: tuple[int, int] | None
     story: Story
     """Of the longest limit, or else of the slowest takeover."""
@@ -83,7 +81,6 @@ def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Seque
         _table(timeline, rows),
         limit_rows,
         len(limits),
-        max(gaps, key=lambda gap: gap[1] - gap[0], default=None),
         span_of(worst) if worst else None,
         limit_rows[0].story if limit_rows else story,
         _data(timeline, gaps, numbered),

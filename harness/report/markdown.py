@@ -113,9 +113,10 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     elif doubts := view["doubts"]:
         yield f"## {text(f'{subject}Unknown: {doubts[0].title}')}"
         yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)
+        yield from filter(None, [text(verdict.longest.sentence)])
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
-        yield from filter(None, [text(verdict.details)])
+        yield from filter(None, [text(verdict.details), text(verdict.longest.sentence)])
 
 
 def _story(story: Story) -> Iterator[str]:

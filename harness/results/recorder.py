@@ -53,6 +53,8 @@ class Recorder(Writer):
         self.failed = threading.Event()
         self.listener: Callable[[Op], None] | None = None
         """Called with each op that was written, in their order.  It must not block."""
+        self.phase = ""
+        """The last phase that was recorded."""
         self._ended = False
         self._append_lock = threading.RLock()
 
@@ -81,6 +83,8 @@ class Recorder(Writer):
         self, process: int | str, kind: OpType, f: str, value: Any, *, error: str | None = None, at: int | None = None
     ) -> Op:
         """An op of this very moment, or dated back to a run time `at`."""
+        if f == "phase" and process == "controller":
+            self.phase = value["phase"]
         return self.append(process, kind, f, value, time=self.now() if at is None else at, error=error)
 
     def append_note(self, text: str) -> None:

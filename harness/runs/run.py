@@ -645,6 +645,7 @@ class Phases:
         self.refuse_unrunnable()
         unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.
+        self.begin_shutdown()
         self.deployment.stop_servers(self.plan.time.collect_s)
         self.progress.log("no first leader came; trying once more whether the hosts reach each other")
         self.host_problems = network_problems(self.cluster, self.system)
@@ -711,6 +712,12 @@ class Phases:
             is_paused=self.monitor.is_paused,
         )
 
+    def begin_shutdown(self) -> None:
+        """Enter the phase `end`, if the schedule did not get there: what follows is our doing, not the system's."""
+        if self.recorder.phase != "end":
+            with contextlib.suppress(HarnessError):  # the recorder keeps its failure, and the servers must still stop
+                self.recorder.note("controller", "info", "phase", {"phase": "end"})
+
     def finish(
         self,
         workload: Workload | None,
@@ -720,6 +727,7 @@ class Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
+        self.begin_shutdown()  # not earlier: in that phase, reads count as final even if the cluster has not recovered
         if line := self.rules.describe_end(self.monitor):
             self.progress.log(line)
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))

@@ -87,7 +87,7 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     if tuple(reads.get(name, 0) for name in ("checked", "stale", "longest_stale_s")) != Reads(trial.run).figures():
         kinds.append(Kind("linearizable-reads", "one figure", "another"))
     stats = next(result.stats for result in verdict.results if result.name == "convergence")
-    if stats and {**stats["account_s"], "longest_leaderless": stats["longest_leaderless_s"]} != trial.account():
+    if stats and {**stats["account_s"], "longest_leaderless": stats.get("longest_leaderless_s", 0)} != trial.account():
         kinds.append(Kind("account", "one figure", "another"))
     return referee, kinds
 

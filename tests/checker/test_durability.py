@@ -148,11 +148,13 @@ def test_the_reads_of_a_checkpoint_are_not_final_if_faults_follow(faults_follow:
     assert ("no-final-read" in [reason.code for reason in story.check(tmp_path).unknown]) == faults_follow
 
 
-def test_the_time_without_a_write_lasts_until_the_first_write_of_the_last_phase(tmp_path: Path) -> None:
-    """No phase `end` stops the clock here, so the last attempt does.  The fast path for creates does not note it."""
+@pytest.mark.parametrize("after_a_phase", [True, False])
+def test_the_time_without_a_write_lasts_until_the_last_attempt(tmp_path: Path, after_a_phase: bool) -> None:
+    """No phase `end` stops the clock here.  The second create takes the fast path."""
     story = Story(3)
     story.add(1, "invoke", "create", 1, at=1.0, server="n1")
-    story.phase("majority", at=2.0)
+    if after_a_phase:
+        story.phase("majority", at=2.0)
     story.add(2, "invoke", "create", 2, at=3.0, server="n1")
     story.end(at=8.0)
     assert story.check(tmp_path).without_write == (10**9, 3 * 10**9)

@@ -42,6 +42,8 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
             "short": 1,
             "longest_without_leader_s": 0.63,
             "longest_leaderless_s": 0.63,
+            "leaderless_from_s": 2.02,
+            "longest_boot_s": 0.45,
             "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "excused": 0.0, "unobserved": 0.0},
         },
         "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
@@ -77,7 +79,6 @@ def test_a_window_without_a_leader_is_short_or_accused_and_proves_nothing(tmp_pa
         "proving": 0,
         "short": 2,
         "longest_without_leader_s": 5.98,
-        "longest_leaderless_s": 6.9,
         "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "excused": 0.02, "unobserved": 0.0},
     }
 

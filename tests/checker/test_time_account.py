@@ -79,7 +79,7 @@ def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
     [violation] = verdict.violations
     assert (violation.code, violation.severity, violation.servers) == ("no-leader", "medium", ["n1", "n2"])
     assert violation.numbers == {"duration_s": 19.954, "waited_s": 15.135, "bound_s": 9.0}
-    assert "without a leader: 27.712 s; longest wait until all healthy servers followed one: 15.135" in verdict.summary
+    assert "Longest time without a leader: 27.71 s." in verdict.summary
 
 
 @pytest.mark.parametrize(
@@ -296,7 +296,43 @@ def test_the_account_goes_on_at_the_end_while_a_quorum_runs(tmp_path: Path) -> N
     story.stopped("n3", at=3)
     story.stopped("n2", at=13)
     story.end(at=60)
-    assert story.check(tmp_path).longest.leaderless_s == 10
+    verdict = story.check(tmp_path)
+    assert (verdict.account_s["waiting"] + verdict.account_s["unobserved"]) >= 10
+    assert verdict.longest.leaderless_s == 0, "our shutdown is no outage"
+
+
+def test_the_boot_is_a_figure_of_its_own_and_no_outage(tmp_path: Path) -> None:
+    story = Story(3)
+    story.add(1, "invoke", "create", 1, at=0.2, server="n1")
+    story.elect("n3", epoch=1, at=2.05)
+    story.add(1, "ok", "create", 1, at=2.3, server="n1")
+    for host in EVERYONE:
+        story.state(host, at=BEGIN_S)
+    story.elect("n3", epoch=2, at=BEGIN_S + 0.45)
+    story.end(at=5)
+    verdict = story.check(tmp_path)
+    assert (verdict.longest.boot_s, verdict.longest.leaderless_s, verdict.longest.without_write_s) == (2, 0.5, 0.2)
+    assert verdict.without_leader == (3_000_000_000, 3_500_000_000)
+
+
+def test_both_figures_end_where_our_shutdown_begins(tmp_path: Path) -> None:
+    story = led()
+    for host in EVERYONE:
+        story.state(host, at=BEGIN_S)
+    story.add(1, "invoke", "create", 2, at=BEGIN_S, server="n1")
+    story.phase("end", at=BEGIN_S + 1)
+    story.add(1, "info", "create", 2, at=BEGIN_S + 2, server="n1")
+    story.add(2, "invoke", "create", 3, at=BEGIN_S + 9, server="n1")
+    story.end(at=20)
+    longest = story.check(tmp_path).longest
+    assert (longest.leaderless_s, longest.without_write_s) == (1, 1)
+
+
+def test_a_run_that_never_had_a_leader_does_not_claim_an_outage_of_zero(tmp_path: Path) -> None:
+    story = Story(3)
+    story.end(at=20)
+    verdict = story.check(tmp_path)
+    assert (verdict.longest.leaderless_s, verdict.longest.boot_s, verdict.longest.sentence) == (None, None, "")
 
 
 # ---- booting ---------------------------------------------------------------------------------------------------------

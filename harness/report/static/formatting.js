@@ -30,7 +30,7 @@ export const duration = (us) => {
   if (us < 1000) return `${us.toFixed(0)} µs`;
   if (us < 1e4) return `${(us / 1e3).toFixed(1)} ms`;
   if (us < 1e6) return `${(us / 1e3).toFixed(0)} ms`;
-  if (us < 60e6) return `${(us / 1e6).toFixed(2)} s`;
+  if (us < 60e6) return `${(Math.round(us / 1e3) / 1e3).toFixed(2)} s`; // as the verdict rounds
   const seconds = Math.round(us / 1e6);
   if (run.incident && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;

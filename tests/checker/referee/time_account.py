@@ -226,9 +226,15 @@ class Account:
         return any(took > bound for host in timed for took in self.boots(host))
 
     def figures(self) -> dict[str, float]:
-        """The nanoseconds in each state, and the longest time without a leader."""
+        """The nanoseconds in each state, and the longest time without a leader after the boot, before the shutdown."""
         totals = dict.fromkeys(STATES, 0.0)
         for n, over in spans(self.states):
             totals[self.states[n]] += length([self.between(n, over)])
-        outages = [length([self.between(n, over)]) for n, over in spans(self.has_leader) if not self.has_leader[n]]
-        return totals | {"longest_leaderless": max(outages, default=0)}
+        ends = [op["time"] for op in self.case.sorted if op["f"] == "phase" and op["value"]["phase"] == "end"]
+        led = [self.between(n, over) for n, over in spans(self.has_leader) if self.has_leader[n]]
+        first_leader = min((since for since, _ in led), default=self.end)
+        return totals | {
+            "longest_leaderless": max(
+                (length([outage]) for outage in outside((first_leader, min([self.end, *ends])), led)), default=0
+            )
+        }

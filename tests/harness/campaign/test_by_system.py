@@ -169,7 +169,7 @@ def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
 
 
 def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
-    runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, 1.0), (2.0, 4.0))]
+    runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
     night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     for name in ("h00001", "h00002"):
         (night / "runs" / name / name / "1Z").mkdir(parents=True)

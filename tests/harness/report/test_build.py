@@ -210,8 +210,8 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     )
     assert [line.time for line in row.story.lines[-3:]] == [violation.since, violation.time, violation.until]
     assert row.story.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
-    assert silent_leader["leaders"]["longest_ns"] == pytest.approx(violation.until - violation.since, abs=1e6)
-    assert silent_leader["leaders"]["longest_wait_ns"] == pytest.approx(silent_leader["leaders"]["longest_ns"], abs=2e6)
+    since, until = silent_leader["longest_without_leader"]
+    assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
 
 def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: dict[str, Any]) -> None:

@@ -198,7 +198,7 @@ def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path)
     first, second = (row.change for row in build(history, verdict)["changes"].rows)
     assert (first.old_leader, first.cause) == (None, "start")
     assert (second.detection_ns, second.election_ns, second.catch_up_ns) == (280 * MS, 300 * MS, 50 * MS)
-    assert second.length_ns == 630 * MS == round(verdict.longest.leaderless_s * 1e9)
+    assert second.length_ns == 630 * MS == round((verdict.longest.leaderless_s or 0) * 1e9)
 
 
 def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_path: Path) -> None:

@@ -150,7 +150,7 @@ def test_no_output_gives_a_verdict_if_nothing_ran(
     assert {file.name for file in tmp_path.rglob("*") if file.is_file()} <= {"plan.toml", "controller.log"}
 
 
-CLAIMS = {"unique-leader": "one leader each", "convergence": "waited more than", "durability": "was lost"}
+CLAIMS = {"unique-leader": "one leader each", "convergence": "within the bound", "durability": "was lost"}
 
 
 @pytest.mark.parametrize("unjudged", CLAIMS)
