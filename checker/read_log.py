@@ -11,8 +11,8 @@ as `ok` without a value that is due is *stale*.  Equal times accuse nobody.
 Clients' ops are consumed ahead of the servers' reports.  So a read that is stale, or got no answer, waits in a queue
 until the sorted ops reach its `invoke`.  `observe` then notes who led.
 
-Memory: the ops that committed the last `COMMITS_MAX` values or more, and `READS_MAX` reads.  An older value counts as
-committed when the last forgotten one was.  That can only make a read look less stale than it was.
+Memory: the ops that committed the last `COMMITS_MAX` values or more, `READS_MAX` reads, and the time of each.  An
+older value counts as committed when the last forgotten one was.  That can only make a read look less stale than it was.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.exposure import Times
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 
@@ -67,6 +68,8 @@ class ReadLog:
         """The greatest time, in ns, of the commits that were forgotten."""
         self.checked = 0
         """The number of reads that were answered, and for which a value was due."""
+        self.checked_at = Times()
+        """When they were answered."""
         self.stale: list[StaleRead] = []
         self.more_stale = 0
         """Stale reads beyond `READS_MAX`."""
@@ -82,6 +85,7 @@ class ReadLog:
         latest = max(map(_time_of, self.older_commits.values()), default=-FOREVER)
         self._forgotten_until = max(self._forgotten_until, latest)
         self.older_commits, self.commits = self.commits, {}
+        self.checked_at.pack()
 
     def _committed_at(self, value: int) -> int:
         commit = self.commits.get(value) or self.older_commits.get(value)
@@ -94,7 +98,7 @@ class ReadLog:
         if invoke is None or not is_committed or self._committed_at(key) >= invoke.time:
             return
         if result is not None:
-            self.checked += 1
+            self._check(ok)
         elif invoke.server == ok.server and invoke.value in (None, key, [key, None]):
             self._add_stale(invoke, ok, key)  # otherwise it may answer an earlier request
 
@@ -110,8 +114,12 @@ class ReadLog:
         if invoke is not None and len(self._queue) < READS_MAX:
             self._enqueue(invoke, None)
 
-    def _add_stale(self, invoke: Op, ok: Op, value: int) -> None:
+    def _check(self, ok: Op) -> None:
         self.checked += 1
+        self.checked_at.recent.append(ok.time)
+
+    def _add_stale(self, invoke: Op, ok: Op, value: int) -> None:
+        self._check(ok)
         if len(self.stale) >= READS_MAX:
             self.more_stale += 1
             return

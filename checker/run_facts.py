@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from onethrone.checker.history import Op
+from onethrone.checker.intervals import FOREVER
 from onethrone.checker.results import Reason
 from onethrone.checker.schema import End, FaultOp
 
@@ -28,10 +29,18 @@ class RunFacts:
         """After the last op, a reason for each host whose events may be incomplete."""
         self.impaired: dict[str, Reason] = {}
         """After the last op, a reason for each host whose server the environment kept from taking part."""
+        self._spans: list[tuple[int, int]] = []
+        self._lasting_since: dict[str, int] = {}
+        """The finished `fault_spans`, and by fault the start of the others."""
         self._lost_syncs: list[Op] = []
         """The ops that start a fault which loses synced data."""
         self._invoked: dict[str, Op] = {}
         """By fault: the `invoke` among them that has no answer yet."""
+
+    @property
+    def fault_spans(self) -> list[tuple[int, int]]:
+        """From when to when each verified fault lasted, in ns (`checker.exposure`)."""
+        return [*self._spans, *((since, FOREVER) for since in self._lasting_since.values())]
 
     def after_lost_sync(self, time: int, index: int) -> bool:
         """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""
@@ -58,3 +67,9 @@ class RunFacts:
             elif op.type == "ok" and value.has_evidence:
                 self.verified[op.f] += 1
                 self.idle += value.met_nothing
+                if value.effects_after:
+                    self._lasting_since.setdefault(value.fault, op.time)
+                elif not value.met_nothing:
+                    self._spans.append((op.time, op.time))
+        elif value.step == "stop" and op.type == "ok" and value.fault in self._lasting_since:
+            self._spans.append((self._lasting_since.pop(value.fault), op.time))

@@ -176,6 +176,8 @@ class RunOp(msgspec.Struct, dict=True):
     """The patterns or the log layout that the reports come from, for messages."""
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
+    dirty_reads: bool = False
+    """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
     standing_leader: bool = True
     """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
     vocabulary: Vocabulary | None = None

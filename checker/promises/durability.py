@@ -1,4 +1,4 @@
-"""Promise `durability`: a value that was acknowledged or read is in every final read.
+"""Promise `durability`: a value that was acknowledged, or read as committed, is in every final read.
 
 The rule (docs/judging.md, "durability") is that of Jepsen's set test, and follows from ZAB's and Raft's promise that a
 committed entry survives every change of leader.  Clients create values, each a number that is used once in the run.
@@ -17,6 +17,12 @@ committed entry survives every change of leader.  Clients create values, each a 
         read 8                         ok [8,8]                      ... and is committed from here on
         read-all on n2                          ok [[1,6],[8,8]]     7 is lost on n2
 
+Unless a system says that its reads return only committed values, the run has `dirty_reads`.  A final read then needs
+only the acknowledged values, and only a final read is an aborted one.  Values that were read and then vanished are
+counted, and break `linearizable-reads` if that is claimed.
+
+It is tested only by acknowledged writes that met a fault (`checker.exposure`).
+
 The controller runs all clients, so their ops have one clock, and the order of the file is their order.
 
 It is unknown when fewer than a tenth of the writes were acknowledged, or when a voter has no final read.  A voter that
@@ -31,7 +37,7 @@ is sent or a request goes wrong, and stops at the next acknowledgement; it resta
 way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of
 the load stops the clock otherwise: the first final read, or the phase `end`.
 
-Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  `checker.read_log`, which
+Memory: one byte for each value that was tried, in pages, and eight if it was acknowledged.  `checker.read_log`, which
 this module feeds, keeps the only ops.
 """
 
@@ -44,6 +50,7 @@ import msgspec
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.exposure import FRESH_NS, Times
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.intervals import FOREVER
@@ -51,8 +58,9 @@ from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType, by_number
 from onethrone.checker.read_log import COMMITS_MAX, ReadLog
 from onethrone.checker.results import DATA_FAULT, Reason, Result, seconds
+from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import InvalidValue
-from onethrone.checker.wording import Phrases
+from onethrone.checker.wording import Phrases, PromiseSummary
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
 """What is known of a value; from ABORTED on it is committed.  ABORTED: it was read, and its create failed.  READ: it
@@ -70,6 +78,8 @@ PROVEN_MAX = 10
 
 TRIES_PER_ACKNOWLEDGEMENT_MAX = 10
 """With more writes than this for each that was acknowledged, the clients have hardly put the promise to the test."""
+
+UNEXPOSED = f"no write was acknowledged during a fault, or in the {FRESH_NS / 1e9:g} s before one"
 
 Ranges = list[tuple[int, int]]
 
@@ -119,10 +129,14 @@ class ValueTable:
 
     def committed_outside(self, ranges: Ranges) -> Iterator[int]:
         """The committed values that `ranges` do not cover, in order."""
-        for number, begin, end in self.outside(ranges):
+        return self.having(self.outside(ranges), *COMMITTED)
+
+    def having(self, parts: Iterable[tuple[int, int, int]], *statuses: int) -> Iterator[int]:
+        """The values in these parts of pages that have one of the statuses, in order."""
+        for number, begin, end in parts:
             page = self.pages[number]
             positions: list[int] = []
-            for old_status in COMMITTED:
+            for old_status in statuses:
                 at = page.find(old_status, begin, end)
                 while at >= 0:
                     positions.append(at)
@@ -208,6 +222,7 @@ class ClientRecord:
         """The page of the last create in `values`: its first value, and the statuses."""
         self.read_log = ReadLog()
         self.acknowledged = 0
+        self.acknowledged_at = Times()
         self.tried = 0
         self.reads = 0
         self.unanswered = 0
@@ -232,6 +247,8 @@ class ClientRecord:
         """Final reads that lack values, the first hundred."""
         self.lost_values = ValueTable()
         """The status of each value that some final read lacks."""
+        self.dirty_values: set[int] = set()
+        """With `dirty_reads`, the values that some final read lacks, and that were only read."""
         self.phantoms: list[tuple[Op, int, list[int]]] = []
         """Reads of values that nobody tried: the op, how many values, and the first of them."""
         self.committed_at: dict[int, list[int]] = {}
@@ -261,6 +278,7 @@ class ClientRecord:
                 return op
             if len(self.read_log.commits) >= COMMITS_MAX:
                 self.read_log.next_generation()
+                self.acknowledged_at.pack()
             if op.f == "create" and op.type != "info":
                 self._page_start, self._page = op.value & ~_IN_PAGE, self.values.page(op.value)
         return None
@@ -274,6 +292,7 @@ class ClientRecord:
         tried = acknowledged = reads = 0
         servers, open_reads, log, writes = self.servers, self.open_reads, self.read_log, self.cluster.writes
         invokes, commits, page, first = log.invokes, log.commits, self._page, self._page_start
+        acknowledged_at, checked_at = self.acknowledged_at.recent, log.checked_at.recent
         end = first + len(page)
         try:
             for op in ops:
@@ -301,6 +320,7 @@ class ClientRecord:
                             page[at] = ACKNOWLEDGED
                             commits[value] = op
                             acknowledged += 1
+                            acknowledged_at.append(op.time)
                             if op.time > writes.no_gap_until:
                                 writes.acknowledge(op.time)
                             elif op.time > writes.last:
@@ -321,6 +341,7 @@ class ClientRecord:
                             commit = commits[key] if key in commits else log.older_commits[key]
                             if commit.time < invokes.pop(op.process).time:
                                 reads += 1
+                                checked_at.append(op.time)
                                 continue
                     except (KeyError, TypeError, ValueError):
                         pass  # no invoke, no value that was committed lately, or no value at all
@@ -413,12 +434,16 @@ class ClientRecord:
             _check_answer(value, status, (FAILED, ABORTED), "fail", "ok")
             if status not in COMMITTED:
                 self._commit(value, status, op)
+            elif status == READ and self.cluster.run.dirty_reads:
+                for _, _, since in self.open_reads.values():
+                    since.append(value)
             self.acknowledged += 1
+            self.acknowledged_at.recent.append(op.time)
             self.cluster.writes.acknowledge(op.time)
             page[at] = ACKNOWLEDGED
         elif op.type == "fail":
             _check_answer(value, status, (ACKNOWLEDGED,), "ok", "fail")
-            if status == READ:
+            if status == READ and not self.cluster.run.dirty_reads:
                 self._aborted(op, [value])
             page[at] = ABORTED if status in COMMITTED else FAILED
         elif status == UNTRIED:
@@ -450,7 +475,7 @@ class ClientRecord:
         elif status == UNTRIED:
             self._phantom(op, 1, [key])
         elif status < ABORTED:
-            if status == FAILED:
+            if status == FAILED and not self.cluster.run.dirty_reads:
                 self._aborted(op, [key])
             self._commit(key, status, op)
 
@@ -470,12 +495,14 @@ class ClientRecord:
         count, sample = self.values.untried_inside(ranges)
         if count:
             self._phantom(op, count, sample)
-        if invoked_phase in ("everyone", "end"):
+        if is_final := invoked_phase in ("everyone", "end"):
             self._check_final_read(op, ranges, set(since))
         if invoke is not None:
             self.read_log.read_all(invoke, op, self.values.committed_outside(ranges))
         new_values, failed = self.values.commit(ranges)
         self.read_log.commits.update(dict.fromkeys(new_values, op))
+        if self.cluster.run.dirty_reads:
+            failed = list(self.values.having(self.values.inside(ranges), ABORTED)) if is_final else []
         if failed:
             self._aborted(op, failed)
         for _, _, others in self.open_reads.values():
@@ -483,13 +510,23 @@ class ClientRecord:
 
     def _check_final_read(self, op: Op, ranges: Ranges, concurrent: set[int]) -> None:
         """`concurrent` are the values that were committed after the read was invoked, which it may lack."""
-        missing = (value for value in self.values.committed_outside(ranges) if value not in concurrent)
+        missing: Iterable[int] = (value for value in self.values.committed_outside(ranges) if value not in concurrent)
+        if self.cluster.run.dirty_reads:
+            missing = self._without_dirty(missing)
         read = IncompleteRead(op, missing, self.values, [])
         for value in read.values():
             self.lost_values.page(value)[value & _IN_PAGE] = self.values[value]
         self.final_reads.add(str(op.server))
         if read.missing and len(self.incomplete_reads) < LISTED_MAX:
             self.incomplete_reads.append(read)
+
+    def _without_dirty(self, missing: Iterable[int]) -> Iterator[int]:
+        """Yields the acknowledged values, and adds the others to `dirty_values`."""
+        for value in missing:
+            if self.values[value] == ACKNOWLEDGED:
+                yield value
+            else:
+                self.dirty_values.add(value)
 
     def _aborted(self, op: Op, values: list[int]) -> None:
         """A read returned values whose create failed; `op` is that read, or the answer to the create after it."""
@@ -576,7 +613,7 @@ class ClientRecord:
             if read.causes and self.violations.count == len(self.violations.listed):
                 self.violations.listed[-1].excuse = DATA_FAULT
 
-    def finish(self) -> Result:
+    def finish(self, facts: RunFacts) -> Result:
         """Returns the result of `durability`, after the last op."""
         reasons = [*self._write_reasons(), *self._final_read_reasons()]
         self._add_losses([read for read in self.incomplete_reads if not read.causes])
@@ -584,7 +621,7 @@ class ClientRecord:
         for op, count, sample in self.phantoms:
             listing = f"{format_ranges(sample)}{', ...' if count > len(sample) else ''}"
             failed = [value for value in sample if self.values[value] == FAILED]
-            if self.cluster.lines_missing and failed:
+            if self.cluster.lines_missing and failed and not self.cluster.run.dirty_reads:
                 self._aborted(op, failed)  # of its create only the answer is there, and that came later
             elif self.cluster.lines_missing:
                 message = f"op {op.index} returned {listing}, whose creates may be in the missing lines"
@@ -592,15 +629,19 @@ class ClientRecord:
             else:
                 message = f"a read returned values that no client wrote: {listing} (op {op.index})"
                 self._bad_read(GARBAGE_READ, message, op, count, sample[0])
+        exposed = self.acknowledged_at.count_near(facts.fault_spans, before_ns=FRESH_NS)
         stats: dict[str, Any] = {
             "creates": self.tried,
             "acknowledged": self.acknowledged,
+            "met_a_fault": exposed,
             "reads": self.reads,
             "servers_read_at_the_end": sorted(self.final_reads),
         }
+        if self.dirty_values:
+            stats["dirty_reads"] = len(self.dirty_values)
         if self.tried:
             stats |= self._wait_stats()
-        return self.violations.result(stats, reasons)
+        return self.violations.result(stats, reasons, "" if exposed or reasons else UNEXPOSED)
 
 
 def _check_answer(value: int, status: int, contradict: tuple[int, ...], before: str, now: str) -> None:
@@ -659,6 +700,18 @@ def _values_read(of: Phrases) -> str:
     return plural(sum(by_first.values()), "value")
 
 
+def _held(summary: PromiseSummary) -> str:
+    stats = summary.result.stats
+    values = plural(stats["acknowledged"], "acknowledged value")
+    return f"none of {values} was lost ({stats['met_a_fault']:,} met a fault)"
+
+
+def _dirty_reads(summary: PromiseSummary) -> str:
+    if not (count := summary.result.stats.get("dirty_reads")):
+        return ""
+    return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later vanished."
+
+
 LOST_WRITE = ViolationType(
     code="lost-write",
     severity="critical",
@@ -688,17 +741,20 @@ GARBAGE_READ = ViolationType(
 
 PROMISE = Promise(
     name="durability",
-    statement="Every value that was acknowledged or read is still there at the end of the run.",
+    statement="Every value that was acknowledged, or read as committed, is still there at the end of the run.",
     category="safety",
-    check=FromRecord(ClientRecord, lambda clients, _: clients.finish()),
+    check=FromRecord(ClientRecord, ClientRecord.finish),
     violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ),
     needs=("clients",),
     stat_labels={
         "creates": "writes sent",
         "acknowledged": "writes acknowledged",
+        "met_a_fault": "of these, writes that met a fault",
+        "dirty_reads": "values that were only read, and then vanished",
         "longest_without_write_s": "longest time without an acknowledged write",
         "without_write_from_s": "that time began at",
     },
-    held=lambda summary: f"none of {plural(summary.result.stats['acknowledged'], 'acknowledged value')} was lost",
+    held=_held,
     unharmed=lambda _: "No acknowledged write was lost.",
+    remark=_dirty_reads,
 )

@@ -8,7 +8,7 @@
 *   The stale reads of one server are one violation, whose proof is the stalest of them.  Those that it answered as a
     deposed leader are a second one.  Those after a disk lost synced data are kept apart too, and are then withdrawn.
     So are those that a data fault explains.
-*   It is not tested if no read was answered for which a value was due.
+*   It is not tested if no read for which a value was due met a fault (`checker.exposure`).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 UNTESTED = "no read asked for a value that was already acknowledged or read, and got an answer"
+UNEXPOSED = "no read was answered during a fault, or just after one"
 
 
 def judge(clients: ClientRecord, facts: RunFacts) -> Result:
@@ -37,7 +38,8 @@ def judge(clients: ClientRecord, facts: RunFacts) -> Result:
     if durability.PROMISE.name not in run.unjudged:
         stale = [read for read in stale if lost[read.value] == UNTRIED]
     of_lost_values = len(log.stale) - len(stale)
-    stats = _stats(log, stale, of_lost_values)
+    exposed = log.checked_at.count_near(facts.fault_spans, after_ns=run.detection_ns)
+    stats = _stats(log, stale, of_lost_values) | {"met_a_fault": exposed}
     if PROMISE.name in run.unjudged:
         return Result(PROMISE.name, "unknown", stats=stats if log.checked else {}, judged=False)
     merged: dict[tuple[str | None, bool, bool, bool], list[StaleRead]] = {}
@@ -51,7 +53,7 @@ def judge(clients: ClientRecord, facts: RunFacts) -> Result:
     if of_lost_values and not stale:
         message = f"{plural(of_lost_values, 'read')} missed values that were lost, which durability reports"
         reasons.append(Reason("values-lost", message))
-    return violations.result(stats, reasons, "" if log.checked else UNTESTED)
+    return violations.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if log.checked else UNTESTED)
 
 
 def _stats(log: ReadLog, stale: list[StaleRead], of_lost_values: int) -> dict[str, Any]:
@@ -129,7 +131,7 @@ def _remark(summary: PromiseSummary) -> str:
     result, stats, words = summary.result, summary.result.stats, summary.words
     if result.status == "valid":
         refused = stats["refused_by_cut_off_leaders"]
-        held = f"None of {plural(stats['checked'], 'read')} was stale"
+        held = f"None of {plural(stats['checked'], 'read')} was stale ({stats['met_a_fault']:,} met a fault)"
         if refused:
             return f"{held}, and a cut-off {words.leader} left {refused} more unanswered."
         return f"{held}, but no cut-off {words.leader} had to refuse one."
@@ -161,6 +163,7 @@ PROMISE = Promise(
     opt_in=True,
     stat_labels={
         "checked": "reads checked",
+        "met_a_fault": "of these, reads that met a fault",
         "stale": "stale reads",
         "longest_stale_s": "age of the stalest",
         "from_deposed_leaders": "stale reads from a deposed leader",

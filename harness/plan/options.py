@@ -251,7 +251,7 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=0.001, le=MAX_RATE_PER_S),
         Flag(
-            "Let the clients do N operations a second in all, half of them writes. Default: 20 writes, and 12 reads on "
+            "Let the clients do N operations a second in all, half of them writes. Default: 20 writes, and 15 reads on "
             "each server; 10 operations for attached clusters, system files and your own workload.",
             key="workload.rate_per_s",
         ),

@@ -71,6 +71,7 @@ def run_value(
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
+        **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
         **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),

@@ -259,14 +259,17 @@ class ClientSpec:
         read_mode: What the system calls the way in which they read, such as "serializable".  Reports show it.
         leader_reads: Whether followers may refuse `read_all` with `OperationFailed`.  If they all do, the leader's
             final read is enough for `durability`.
+        committed_reads: Whether a read returns only committed values, stale or not.  A value that a client has read
+            then has to last, as an acknowledged one does.  Otherwise its loss only breaks `linearizable-reads`.
         lightweight: Whether an operation costs the machine little, as one request on an open connection does.  By
-            default such clients write 20 times a second, and read 12 times on each server.  Others do 10 operations.
+            default such clients write 20 times a second, and read 15 times on each server.  Others do 10 operations.
     """
 
     sessions: Clients
     _: KW_ONLY
     read_mode: str = ""
     leader_reads: bool = False
+    committed_reads: bool = False
     lightweight: bool = False
 
 

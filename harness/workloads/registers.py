@@ -55,12 +55,12 @@ LOG = logging.getLogger("onethrone.workload")
 
 GENTLE_RATE_PER_S = 10.0
 """The default rate of clients that may be costly, and on servers that are somebody else's."""
-BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 12.0
+BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 15.0
 """The default pace of lightweight clients: writes in all, and reads on each server.  Every 100 ms then hold a write,
 and most hold a read on each server (tests/benchmarks/test_clients.py)."""
 BRISK_VALUES_MAX = 20_000
 """After this many values, about 17 minutes, the pace falls to `GENTLE_RATE_PER_S`: servers keep every value, and the
-history grows by 45 MB an hour."""
+history grows by 50 MB an hour."""
 RECONNECT_PAUSE_S = 0.2
 """Seconds between a client's attempts to open a session, and minimum seconds between tries of a write that fails."""
 RETRY_TURNS = 2.5

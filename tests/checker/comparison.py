@@ -15,6 +15,7 @@ from tests.checker.random_histories import RandomHistory, random_history, shrink
 from tests.checker.random_leases import random_lease_history
 from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_TESTED, UNKNOWN, VALID
 from tests.checker.referee.client_reads import Reads
+from tests.checker.referee.client_values import exposed_writes
 from tests.checker.referee.cluster import read
 from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Trial, has_lease
 
@@ -86,6 +87,9 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     reads = next(result.stats for result in verdict.results if result.name == "linearizable-reads")
     if tuple(reads.get(name, 0) for name in ("checked", "stale", "longest_stale_s")) != Reads(trial.run).figures():
         kinds.append(Kind("linearizable-reads", "one figure", "another"))
+    writes = next(result.stats for result in verdict.results if result.name == "durability")
+    if (writes["met_a_fault"], reads.get("met_a_fault", 0)) != (exposed_writes(trial.run), Reads(trial.run).exposed()):
+        kinds.append(Kind("met a fault", "one figure", "another"))
     stats = next(result.stats for result in verdict.results if result.name == "convergence")
     if stats and {**stats["account_s"], "longest_leaderless": stats.get("longest_leaderless_s", 0)} != trial.account():
         kinds.append(Kind("account", "one figure", "another"))

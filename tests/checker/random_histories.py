@@ -187,7 +187,8 @@ def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
 def with_readers(ops: list[Value], hosts: list[str], rng: random.Random) -> list[Value]:
     """The same run with more reads.  They overlap other ops, and many begin within 1 ns of an acknowledgement."""
     claim = {"claimed": ["linearizable-reads"]} if rng.random() < 0.8 else {}
-    ops = [{**ops[0], "value": ops[0]["value"] | claim}, *ops[1:]]
+    dirty = {"dirty_reads": True} if len(ops) % 3 == 0 else {}
+    ops = [{**ops[0], "value": ops[0]["value"] | claim | dirty}, *ops[1:]]
     staleness = rng.choice((0, 0.2, 0.8))
     for _ in range(rng.choice((1, 2, 6))):
         writes = [n for n, op in enumerate(ops[:-1]) if op["f"] == "create" and op["type"] != "fail"]

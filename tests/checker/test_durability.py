@@ -8,7 +8,10 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from tests.checker.story import Story, good
+from onethrone.checker.results import Result
+from onethrone.checker.verdict import Verdict
+from tests.checker.comparison import compare_file
+from tests.checker.story import Story, cut, good
 
 
 @pytest.mark.parametrize(("before", "now"), [("ok", "fail"), ("fail", "ok")])
@@ -158,3 +161,99 @@ def test_the_time_without_a_write_lasts_until_the_last_attempt(tmp_path: Path, a
     story.add(2, "invoke", "create", 2, at=3.0, server="n1")
     story.end(at=8.0)
     assert story.check(tmp_path).without_write == (10**9, 3 * 10**9)
+
+
+def checked(story: Story, folder: Path) -> tuple[Verdict, dict[str, Result]]:
+    """The verdict and its results by name, if the referee agrees."""
+    verdict = story.check(folder)
+    assert compare_file(Path(verdict.run["history"]))[1] == []
+    return verdict, {result.name: result for result in verdict.results}
+
+
+def one_write(at: float, effects: list[dict[str, Any]], **run: Any) -> Story:
+    """A fault from 10 s to 12 s, and one write that is read at once."""
+    story = Story(3, bounds={"detection_s": 1.0}, **run)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", "partition", effects, begin=10.0, end=12.0, hosts=["n1"])
+    story.create(1, at=at)
+    story.add(5, "invoke", "read", [1, None], at=at + 0.1, server="n2")
+    story.add(5, "ok", "read", [1, 1], at=at + 0.11, server="n2")
+    story.phase("end", at=20.0)
+    for host in story.hosts:
+        story.read_all(host, [[1, 1]], at=20.1)
+    story.end(at=21.0)
+    return story
+
+
+@pytest.mark.parametrize(
+    ("at", "has_effects", "write", "read"),
+    [
+        (4.0, True, 0, 0),
+        (6.0, True, 1, 0),
+        (11.0, True, 1, 1),
+        (12.3, True, 0, 1),
+        (18.0, True, 0, 0),
+        (6.0, False, 1, 0),
+        (12.3, False, 0, 0),
+    ],
+)
+def test_only_operations_that_met_a_fault_test_a_promise(
+    at: float, has_effects: bool, write: int, read: int, tmp_path: Path
+) -> None:
+    story = one_write(at, cut("n1", "n2 n3") if has_effects else [], claimed=["linearizable-reads"])
+    results = checked(story, tmp_path)[1]
+    for name, count in (("durability", write), ("linearizable-reads", read)):
+        assert (results[name].status, results[name].stats["met_a_fault"]) == ("valid" if count else "not tested", count)
+
+
+def test_a_loss_convicts_although_the_write_met_no_fault(tmp_path: Path) -> None:
+    story = one_write(2.0, cut("n1", "n2 n3"))
+    story.create(2, at=3.0)
+    assert checked(story, tmp_path)[0].broken == ["durability"]
+
+
+def with_dirty_read(outcome: Any, **run: Any) -> Story:
+    """A client reads 9, which no final read has."""
+    story = good(**run)
+    story.add(7, "invoke", "create", 9, at=3.1, server="n2")
+    story.add(8, "invoke", "read", [9, None], at=3.2, server="n2")
+    story.add(8, "ok", "read", [9, 9], at=3.3, server="n2")
+    story.add(7, outcome, "create", 9, at=3.4, server="n2")
+    return story
+
+
+@pytest.mark.parametrize(
+    ("outcome", "run", "broken"),
+    [
+        ("info", {}, ["durability"]),
+        ("fail", {}, ["durability"]),
+        ("ok", {"dirty_reads": True}, ["durability"]),
+        ("info", {"dirty_reads": True}, []),
+        ("fail", {"dirty_reads": True}, []),
+        ("info", {"dirty_reads": True, "claimed": ["linearizable-reads"]}, ["linearizable-reads"]),
+        ("fail", {"dirty_reads": True, "claimed": ["linearizable-reads"]}, ["linearizable-reads"]),
+    ],
+)
+def test_a_value_that_was_only_read_is_lost_only_under_a_claim_about_reads(
+    outcome: str, run: dict[str, Any], broken: list[str], tmp_path: Path
+) -> None:
+    verdict = checked(with_dirty_read(outcome, **run), tmp_path)[0]
+    assert (verdict.broken, verdict.valid) == (broken, not broken)
+    is_reported = "Dirty reads: clients read 1 unacknowledged value that later vanished." in verdict.summary
+    assert is_reported is (bool(run) and outcome != "ok")
+
+
+def test_a_failed_write_in_a_final_read_convicts_in_spite_of_dirty_reads(tmp_path: Path) -> None:
+    story = with_dirty_read("fail", dirty_reads=True)
+    story.read_all("n1", [[1, 5], [9, 9]], at=8.5)
+    assert [violation.code for violation in checked(story, tmp_path)[0].violations] == ["aborted-read"]
+
+
+def test_with_dirty_reads_a_final_read_may_lack_what_is_acknowledged_meanwhile(tmp_path: Path) -> None:
+    story = good(dirty_reads=True)
+    story.add(7, "invoke", "create", 9, at=8.2, server="n2")
+    story.add(8, "ok", "read", [9, 9], at=8.3, server="n2")
+    story.add(9, "invoke", "read-all", at=8.4, server="n1")
+    story.add(7, "ok", "create", 9, at=8.5, server="n2")
+    story.add(9, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
+    assert checked(story, tmp_path)[0].valid is True

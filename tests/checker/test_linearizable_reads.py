@@ -198,7 +198,7 @@ def test_a_promise_that_held_says_whether_a_cut_off_leader_was_asked(
     story = deposed()
     story.read(5, "n1", at=3.1, found=True)
     story.read(1, server, at=at, type="info")
-    assert f"None of 1 read was stale, {phrase}." in story.check(tmp_path).summary
+    assert f"None of 1 read was stale (1 met a fault), {phrase}." in story.check(tmp_path).summary
 
 
 def test_a_value_whose_commit_was_forgotten_is_at_least_as_old_as_the_last_forgotten_one(tmp_path: Path) -> None:

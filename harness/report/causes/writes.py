@@ -271,6 +271,9 @@ def _change_of_leader(group: Group, write: _Write) -> Diagnosis | None:
         return Diagnosis(why, [election, *regression_lines(group, regressions), departure], moment, True)
     if down := group.went_down(winner.host, write.done, winner.elected):
         why = f"{winner.host} restarted without {write.noun} on its disk, and then won an election"
+        if write.committed.f != "create":  # nobody has said that it was on a disk
+            reader = write.committed.server or old
+            why = f"{reader} let a client read a write before it was durable, and {winner.host} restarted without it"
         return Diagnosis(why, [election, down_line(group, down), departure], moment, True, [winner.host])
     verb = "acknowledged" if write.committed.f == "create" else "exposed"
     why = f"{old} {verb} {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"

@@ -112,7 +112,7 @@ class Etcd:
                 run_s=run_length_s(claims, 2 * election_s),
             ),
             words=RAFT,
-            clients=ClientSpec(sessions, read_mode=settings.reads, lightweight=True),
+            clients=ClientSpec(sessions, read_mode=settings.reads, committed_reads=True, lightweight=True),
             settings={
                 "heartbeat_ms": settings.heartbeat_ms,
                 "election_ms": settings.election_ms,

@@ -130,7 +130,10 @@ class Nats:
             words=RAFT,
             features=Features(many_leaders=True, one_group={"streams": 1}),
             clients=ClientSpec(
-                NatsClients(settings.client_port, settings.streams), read_mode="leader", lightweight=True
+                NatsClients(settings.client_port, settings.streams),
+                read_mode="leader",
+                committed_reads=True,
+                lightweight=True,
             ),
             settings={
                 "streams": settings.streams,

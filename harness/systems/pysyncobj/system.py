@@ -131,7 +131,7 @@ class PySyncObj:
                 run_s=run_length_s(claims, timeout_s),
             ),
             words=RAFT,
-            clients=ClientSpec(JsonLinesClients(settings.client_port), read_mode="local"),
+            clients=ClientSpec(JsonLinesClients(settings.client_port), read_mode="local", committed_reads=True),
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",

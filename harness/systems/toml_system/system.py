@@ -172,7 +172,9 @@ class TomlSystem:
         if clients is None:
             return None
         sessions = CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
-        return ClientSpec(sessions, read_mode=clients.read_mode, leader_reads=True)
+        return ClientSpec(
+            sessions, read_mode=clients.read_mode, leader_reads=True, committed_reads=clients.committed_reads
+        )
 
     def server(self, host: str) -> ServerSpec:
         server = self._server(host)

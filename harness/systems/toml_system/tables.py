@@ -123,6 +123,8 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """A long-lived process that answers a line for each request.  It replaces `write`, `read` and `read_all`."""
     read_mode: str = ""
     """What the system calls the way in which the clients read, for the report."""
+    committed_reads: bool = False
+    """Whether a read returns only committed values.  `durability` then also covers the values that were only read."""
     write: str = ""
     read: str = ""
     read_all: str = ""

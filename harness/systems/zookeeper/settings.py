@@ -43,7 +43,7 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
     def clients(self) -> ClientSpec:
         """How clients write to the servers, and read from them."""
         sessions = ZooKeeperClients(self.client_port, sync=self.reads == "sync")
-        return ClientSpec(sessions, read_mode=self.reads, lightweight=True)
+        return ClientSpec(sessions, read_mode=self.reads, committed_reads=True, lightweight=True)
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from tests.checker.referee.case import NOT_JUDGED, NOT_TESTED, UNKNOWN, Case
+from tests.checker.referee.client_values import meets_a_fault
 from tests.checker.referee.cluster import Value, fields_of, is_client
 
 
@@ -57,7 +58,8 @@ class Reads:
     """What the reads of a run show."""
 
     def __init__(self, case: Case) -> None:
-        self.checked = 0
+        self.case = case
+        self.checked: list[Value] = []
         self.stale: list[Stale] = []
         self.lost: set[int] = set()
         self.phases = [op for op in case.ops if op["process"] == "controller" and op["f"] == "phase"]
@@ -74,29 +76,36 @@ class Reads:
         ages = {value: invoke["time"] - time for value, time in commit_times(before).items() if time < invoke["time"]}
         if answer["f"] == "read":
             key, result = answer["value"]
-            self.checked += key in ages and result is not None
+            self.checked += [answer] if key in ages and result is not None else []
             missed = {key} & ages.keys() if result is None and asked_for(invoke, answer) else set()
         else:
             missed = ages.keys() - returned(answer)
             phases = [fields_of(op)["phase"] for op in self.phases if op["index"] < invoke["index"]]
             if phases[-1:] in (["everyone"], ["all"], ["end"]):
-                committed = commit_times([op for op in before if op["index"] < invoke["index"]])
+                earlier = [op for op in before if op["index"] < invoke["index"]]
+                dirty = self.case.value.get("dirty_reads")
+                committed = commit_times([op for op in earlier if op["f"] == "create" or not dirty])
                 self.lost |= committed.keys() - returned(answer)
         if missed:
-            self.checked += 1
+            self.checked.append(answer)
             oldest = max(sorted(missed), key=lambda value: ages[value])
             self.stale.append(Stale(answer, oldest, ages[oldest]))
 
     def figures(self) -> tuple[int, int, float]:
         """How many reads were checked, how many were stale, and the greatest age in seconds."""
-        return self.checked, len(self.stale), round(max((read.age_ns for read in self.stale), default=0) / 1e9, 3)
+        longest_s = round(max((read.age_ns for read in self.stale), default=0) / 1e9, 3)
+        return len(self.checked), len(self.stale), longest_s
+
+    def exposed(self) -> int:
+        """How many of the checked reads met a fault."""
+        return sum(meets_a_fault(self.case, op["time"], 0, self.case.detection) for op in self.checked)
 
 
 def linearizable_reads(case: Case) -> str:
     if "linearizable-reads" not in (case.value.get("claimed") or ()):
         return NOT_JUDGED
     reads = Reads(case)
-    if not reads.checked:
+    if not (reads.exposed() or reads.stale or reads.of_lost_values):
         return NOT_TESTED
     if reads.of_lost_values and not reads.stale:
         return UNKNOWN

@@ -4,10 +4,35 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.checker.referee.case import Case
-from tests.checker.referee.cluster import fields_of, is_client
+from tests.checker.referee.case import NOT_TESTED, VALID, Case
+from tests.checker.referee.cluster import effects_of, fields_of, is_client
 
 CLIENTS = ("create", "read", "read-all")
+
+
+def meets_a_fault(case: Case, time: int, before_ns: float, after_ns: float) -> bool:
+    """Whether a verified fault lasted at this time, began within `before_ns` of it, or ended within `after_ns`."""
+    steps = [op for op in case.sorted if op["process"] == "nemesis" and op["type"] == "ok"]
+    for n, start in enumerate(steps):
+        value = start["value"]
+        if value["step"] != "start" or not value.get("evidence"):
+            continue
+        stops = [op for op in steps[n:] if (op["value"]["fault"], op["value"]["step"]) == (value["fault"], "stop")]
+        until = stops[0]["time"] if stops else float("inf")
+        effects = effects_of(value)
+        if effects is not None and not effects:
+            if "idle" in start:
+                continue
+            until = start["time"]
+        if start["time"] - before_ns <= time <= until + after_ns:
+            return True
+    return False
+
+
+def exposed_writes(case: Case) -> int:
+    """The number of acknowledgements that met a fault."""
+    acknowledgements = [op for op in case.ops if is_client(op) and (op["f"], op["type"]) == ("create", "ok")]
+    return sum(meets_a_fault(case, op["time"], 5e9, 0) for op in acknowledgements)
 
 
 def durability(case: Case) -> str:
@@ -22,6 +47,7 @@ def durability(case: Case) -> str:
     invoked: dict[Any, tuple[bool, set[int]]] = {}  # whether a final read, and what was committed at the invoke
     read_at_the_end: set[str] = set()
     phase = ""
+    dirty = bool(case.value.get("dirty_reads"))
     for op in case.ops:
         if op["process"] == "controller" and op["f"] == "phase":
             phase = fields_of(op)["phase"]
@@ -34,12 +60,12 @@ def durability(case: Case) -> str:
         if f == "create":
             tried.add(op["value"])
         if op["type"] == "invoke":
-            invoked[which] = (phase in ("everyone", "all", "end"), set(committed))
+            invoked[which] = (phase in ("everyone", "all", "end"), set(acknowledged if dirty else committed))
             continue
         final, then = invoked.pop(which, (False, set()))
         if op["type"] == "fail" and f == "create":
             failed.add(op["value"])
-            showing += [op] if op["value"] in returned_ever else []
+            showing += [op] if op["value"] in returned_ever and not dirty else []
         if op["type"] != "ok":
             last_errors |= {op.get("server"): op["type"]} if f == "read-all" and final else {}
             continue
@@ -54,7 +80,12 @@ def durability(case: Case) -> str:
         else:
             returned = {n for first, last in value or () for n in range(first, last + 1)}
         untried |= bool(returned - tried)
-        showing += [op] if returned & failed or (returned - tried and not case.lines_missing) else []
+        showing += (
+            [op]
+            if (returned & failed and (not dirty or (f == "read-all" and final)))
+            or (returned - tried and not case.lines_missing)
+            else []
+        )
         returned_ever |= returned
         committed |= returned & tried
         if f == "read-all" and final:
@@ -67,4 +98,5 @@ def durability(case: Case) -> str:
         case.snapshots[-1].absent if case.ensemble.followers_report else set()
     )
     enough = acknowledged and 10 * len(acknowledged) >= len(invoked_creates)
-    return case.of_proofs([[op] for op in showing], unknown=untried or not (enough and everybody))
+    verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (enough and everybody))
+    return NOT_TESTED if verdict == VALID and not exposed_writes(case) else verdict
