@@ -48,7 +48,7 @@ def judge(clients: ClientRecord, facts: RunFacts) -> Result:
         merged.setdefault((read.ok.server, read.successor is not None, excused, bool(read.causes)), []).append(read)
     violations = Violations(PROMISE.name)
     for reads in merged.values():
-        _accuse(violations, run, reads)
+        _accuse(violations, run, reads, clients.dirty_values)
     reasons = []
     if of_lost_values and not stale:
         message = f"{plural(of_lost_values, 'read')} missed values that were lost, which durability reports"
@@ -67,7 +67,7 @@ def _stats(log: ReadLog, stale: list[StaleRead], of_lost_values: int) -> dict[st
     return stats | {"refused_by_cut_off_leaders": log.refused}
 
 
-def _accuse(violations: Violations, run: RunOp, reads: list[StaleRead]) -> None:
+def _accuse(violations: Violations, run: RunOp, reads: list[StaleRead], dirty_values: set[int]) -> None:
     worst = max(reads, key=lambda read: read.age_ns)
     server, commit, leader = worst.ok.server, worst.commit, run.words.leader
     deposed = f" while it still acted as {leader}, although {worst.successor} had taken over"
@@ -92,6 +92,7 @@ def _accuse(violations: Violations, run: RunOp, reads: list[StaleRead]) -> None:
         leader=worst.successor,
         reads=len(reads),
         value=worst.value,
+        dirty=1 if worst.value in dirty_values else None,
         age_s=round(worst.age_ns / 1e9, 6),
         first_s=seconds(min(read.invoke.time for read in reads)),
         last_s=seconds(max(read.ok.time for read in reads)),

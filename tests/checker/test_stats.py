@@ -28,6 +28,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "durability": {
             "creates": 5,
             "acknowledged": 4,
+            "met_a_fault": 4,
             "reads": 3,
             "servers_read_at_the_end": ["n1", "n2", "n3"],
             "longest_without_write_s": 0.61,

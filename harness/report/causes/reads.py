@@ -30,7 +30,10 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     text = f"A client asks {host} for write {value}, now {format_age(age_s)} old, and {host} does not have it"
     text += f" (the stalest of {others + 1} reads)" if others else ""
     lines = [StoryLine(invoke.time, text, proof[-1].index, host), _commit_line(proof[0], value)]
-    if violation.leader is not None:
+    context: list[StoryLine | None]
+    if numbers.get("dirty"):
+        why, context, inferred = f"{proof[0].server or host} let a client read a write that did not last", [], False
+    elif violation.leader is not None:
         why, context, inferred = _deposed(group, host, violation.leader, invoke.time)
     else:
         why, context, inferred = _behind(group, host, committed_at, invoke.time)

@@ -341,6 +341,31 @@ def test_a_stale_read_is_explained_by_what_its_server_was(
     assert story.faults == faults
 
 
+@pytest.mark.parametrize(
+    ("run", "promise", "why"),
+    [
+        ({}, "durability", "n2 let a client read a write before it was durable, and n3 restarted without it"),
+        ({"dirty_reads": True}, "linearizable-reads", "n2 let a client read a write that did not last"),
+    ],
+)
+def test_a_value_that_was_only_read_blames_no_disk(
+    run: dict[str, bool], promise: str, why: str, tmp_path: Path
+) -> None:
+    history = histories.Story(3, claimed=["linearizable-reads"], **run)
+    history.elect("n3", epoch=1, at=0.5)
+    history.create(1, at=1, type="info")
+    history.add(8, "ok", "read", [1, 1], at=1.5, server="n2")
+    history.fault("f1", "kill", [{"down": ["n3"]}], begin=2, end=3, hosts=["n3"])
+    history.stopped("n3", at=2.01)
+    history.started("n3", at=3.01)
+    history.elect("n3", epoch=2, at=3.5)
+    history.phase("end", at=5)
+    for host in history.hosts:
+        history.read_all(host, [], at=5.1)
+    history.end(at=6)
+    assert story_in(history, tmp_path, promise).why.startswith(why)
+
+
 def test_a_valid_run_has_no_story(tmp_path: Path) -> None:
     assert story_of(list[Op](), histories.good().check(tmp_path)) is None
 
