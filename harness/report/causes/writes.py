@@ -6,7 +6,7 @@ of three ways:
 1.  A server that lacked the write became the leader, and the others adopted its log.  That must be impossible, so
     something let it win: servers forgot their epoch or lost their log, or its own epoch was ahead of its log.
 2.  One server lost the write in a restart, or did not get it when it caught up.  The others still have it.
-3.  The write was never committed, and a server that still had it let a client read it.
+3.  The write was never committed, or not yet durable, and a server that had it let a client read it.
 
 A history does not say which server has which write.  A server surely lacks it while its zxid is no higher than its
 leader's was before the write.  Without zxids, it is inferred to lack the write if it was away and has not been back.
@@ -80,6 +80,7 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     everywhere = lacking.issuperset(group.voters)
     cause = (
         _never_committed(group, write)
+        or (_read_too_early(group, write) if violation.numbers.get("only_read") == lost else None)
         or _stale_winner(group, write, lacking)
         or (_change_of_leader(group, write) if everywhere else None)
         or _one_server(group, write, host)
@@ -271,9 +272,6 @@ def _change_of_leader(group: Group, write: _Write) -> Diagnosis | None:
         return Diagnosis(why, [election, *regression_lines(group, regressions), departure], moment, True)
     if down := group.went_down(winner.host, write.done, winner.elected):
         why = f"{winner.host} restarted without {write.noun} on its disk, and then won an election"
-        if write.committed.f != "create":  # nobody has said that it was on a disk
-            reader = write.committed.server or old
-            why = f"{reader} let a client read a write before it was durable, and {winner.host} restarted without it"
         return Diagnosis(why, [election, down_line(group, down), departure], moment, True, [winner.host])
     verb = "acknowledged" if write.committed.f == "create" else "exposed"
     why = f"{old} {verb} {write.noun} before a quorum had {'them' if write.noun.endswith('s') else 'it'}"
@@ -301,6 +299,20 @@ def _never_committed(group: Group, write: _Write) -> Diagnosis | None:
         StoryLine(write.sent, f"A client sends a write while {leadership.host} leads", host=leadership.host),
     ]
     return Diagnosis(why, lines, (write.sent, successor.since), True, [reader])
+
+
+def _read_too_early(group: Group, write: _Write) -> Diagnosis | None:
+    """Its leader restarted, and led again.  Nothing was acknowledged, so nobody has said that a disk had the write."""
+    successor = next(iter(_later_leaderships(group, write)), None)
+    if write.leadership is None or successor is None or successor.host != write.leadership.host:
+        return None
+    down = group.went_down(successor.host, write.committed.time, successor.elected)
+    if down is None:
+        return None
+    reader = write.committed.server or successor.host
+    why = f"{reader} let a client read a write before it was durable"
+    lines = [down_line(group, down), elected_line(group, successor)]
+    return Diagnosis(why, [*lines], (write.sent, successor.since), True, [reader])
 
 
 def _one_server(group: Group, write: _Write, host: str) -> Diagnosis:

@@ -344,7 +344,7 @@ def test_a_stale_read_is_explained_by_what_its_server_was(
 @pytest.mark.parametrize(
     ("run", "promise", "why"),
     [
-        ({}, "durability", "n2 let a client read a write before it was durable, and n3 restarted without it"),
+        ({}, "durability", "n2 let a client read a write before it was durable"),
         ({"dirty_reads": True}, "linearizable-reads", "n2 let a client read a write that did not last"),
     ],
 )
