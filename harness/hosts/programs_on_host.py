@@ -40,7 +40,7 @@ def probe(store: str) -> tuple[str, str, str]:
     glibc = ""
     with contextlib.suppress(ValueError, OSError):
         glibc = (os.confstr("CS_GNU_LIBC_VERSION") or "").rpartition(" ")[2]
-    return os.uname().machine, "%d.%d" % sys.version_info[:2], glibc
+    return os.uname().machine, "%d.%d.%d" % sys.version_info[:3], glibc
 
 
 def missing(store: str, shared: str, trees: list[str]) -> list[str]:

@@ -45,13 +45,13 @@ class UnavailableProgram(UsageError):
 
 
 class Platform(NamedTuple):
-    """What a host can run: its `uname -m`, the version of its python3 such as "3.11", and that of its glibc or "".
+    """What a host can run: its `uname -m`, the version of its python3 such as "3.11.2", and that of its glibc or "".
 
     The host reports these, and they become arguments of pip, so msgspec checks their form.
     """
 
     machine: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_]{1,20}\Z")]
-    python: Annotated[str, msgspec.Meta(pattern=r"^3\.[0-9]{1,2}\Z")]
+    python: Annotated[str, msgspec.Meta(pattern=r"^3\.[0-9]{1,2}\.[0-9]{1,3}\Z")]
     glibc: Annotated[str, msgspec.Meta(pattern=r"^(2\.[0-9]{1,2}(\.[0-9]{1,4})?)?\Z")]
 
 

@@ -18,14 +18,16 @@ from onethrone.harness.cli.system import system as system_command
 from onethrone.harness.common import signals, user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
-from onethrone.harness.systems import conda, program_cache, registry
+from onethrone.harness.systems import conda, program_cache, pypi, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
 from onethrone.harness.systems.program_cache import Contents, Platform, UnavailableProgram, cached
 from onethrone.harness.systems.programs import fetched, releases_of
 from onethrone.harness.systems.toml_system import programs, schema
 from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
 
-HOST = Platform("x86_64", "3.9", "2.31")
+HOST = Platform("x86_64", "3.9.2", "2.31")
+NEEDS = """native; python_full_version == "3.9.2" and python_version == "3.9" and platform_machine == "aarch64"
+Requires-Dist: missing; python_version >= '3.11'"""
 ENSEMBLE = Ensemble({"n1": Node("n1", 1)})
 
 
@@ -173,7 +175,7 @@ def test_a_pypi_release_comes_with_its_dependencies_for_the_host(
     index = tmp_path / "index"
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(index))
-    add_wheel(index, "thing", "py3-none-any", "import native\ndef main(): print(native.TAG)", requires="native")
+    add_wheel(index, "thing", "py3-none-any", "import native\ndef main(): print(native.TAG)", requires=NEEDS)
     for tag in ("cp39-cp39-manylinux_2_28_aarch64", "cp39-cp39-manylinux_2_34_aarch64", "cp311-cp311-linux_x86_64"):
         add_wheel(index, "native", tag, f"TAG = {tag!r}")
     with fetched(Program("thing", pypi="thing"), HOST._replace(machine="aarch64")) as tree:
@@ -184,6 +186,29 @@ def test_a_pypi_release_comes_with_its_dependencies_for_the_host(
             [script], env=os.environ | {"PYTHONPATH": str(tree.path)}, text=True, timeout=60
         )
         assert output == "cp39-cp39-manylinux_2_28_aarch64\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("index", "version", "message"),
+    [
+        (True, "2.0", r"the index http://127.0.0.1:9/simple/thing/ cannot be reached: Connection refused\n"),
+        (False, "2.0", r"has no thing 2.0\n  The nearest releases: 1.0\.$"),
+        (True, "1.0", r"the build of thing 1.0, .* failed .*\n  thing.h was not found\n"),
+    ],
+)
+def test_an_error_has_the_reason_why_pip_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, index: bool, version: str, message: str
+) -> None:
+    (source := tmp_path / "thing-1.0").mkdir()
+    (source / "pyproject.toml").write_text('[build-system]\nrequires = []\nbuild-backend = "b"\nbackend-path = ["."]')
+    (source / "b.py").write_text("def build_wheel(*a, **k): raise SystemExit('thing.h was not found')")
+    shutil.make_archive(str(source), "gztar", tmp_path, source.name)
+    options = {"CONFIG_FILE": os.devnull, "INDEX_URL": "http://127.0.0.1:9/simple", "EXTRA_INDEX_URL": "", "RETRIES": 0}
+    for name, value in (options | {"FIND_LINKS": tmp_path, "NO_INDEX": not index}).items():
+        monkeypatch.setenv(f"PIP_{name}", str(value))
+    with pytest.raises(UnavailableProgram, match=message):
+        pypi.fetch_release("thing", version, {})
 
 
 # ---- in a system file ------------------------------------------------------------------------------------------------
@@ -271,7 +296,7 @@ def test_beside_an_attached_server_only_the_programs_of_other_commands_are_neede
     assert list(used) == ["nomad", "pymongo"]
 
 
-@pytest.mark.parametrize("answer", [["x86_64", "", "2"], ["x86_64", "3.9", "2." + "9" * 5000], ["-x", "3.9", ""]])
+@pytest.mark.parametrize("answer", [["x86_64", "", "2"], ["x86_64", "3.9.2", "2." + "9" * 5000], ["-x", "3.9.2", ""]])
 def test_a_host_cannot_report_just_any_platform(answer: list[str]) -> None:
     assert msgspec.convert(programs_on_host.probe(""), Platform).machine == os.uname().machine
     with pytest.raises(msgspec.ValidationError):
