@@ -210,7 +210,8 @@ def lease_vacuity_reasons(record: LeaseRecord, facts: RunFacts) -> list[Reason]:
     if not acted:
         reasons.append(Reason("no-leader-ever", "no candidate ever acted"))
     if not sum(facts.verified.values()):
-        reasons.append(Reason("no-fault", NO_FAULT))
+        if not record.turns_unclear or "mutual-exclusion" in record.cluster.run.unjudged:  # else the run stopped there
+            reasons.append(Reason("no-fault", NO_FAULT))
     elif record.longest_fault_ns < record.lease.duration_ns:
         lengths = f"of {record.lease.duration_s:g} s; the longest took {seconds(record.longest_fault_ns)} s"
         reasons.append(Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}"))

@@ -353,6 +353,10 @@ def _check_quorum(run: RunOp) -> None:
             raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
 
 
+class MissingEpoch(InvalidValue):
+    """A leader names no epoch, in a run that judges `unique-leader`."""
+
+
 def _check_server(host: Process, value: State | Started | Stored, run: RunOp) -> None:
     server = run.ensemble[str(host)]
     if value.sid is not None and value.sid != server.sid:
@@ -360,11 +364,14 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
     if type(value) is State:
         if value.role != "LEADING":
             value.evidence = None
-        if value.established and (
-            value.role != "LEADING"
-            or (value.epoch is None and not value.epoch_inferred and "unique-leader" not in run.unjudged)
-        ):
-            raise InvalidValue('"established" is only for a leader, and needs its "epoch" if unique-leader is judged')
+        if value.established and value.role != "LEADING":
+            raise InvalidValue('"established" is only for a leader')
+        if value.established and value.epoch is None and not value.epoch_inferred and _needs_epochs(run):
+            raise MissingEpoch('an "established" leader needs its "epoch" if unique-leader is judged')
+
+
+def _needs_epochs(run: RunOp) -> bool:
+    return run.lease is None and "unique-leader" not in run.unjudged
 
 
 def _met_nothing(evidence: Any) -> bool:

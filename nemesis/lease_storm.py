@@ -57,7 +57,7 @@ WAITER_CALM = 1.25
 """The calm after a waiting candidate was cut off, in leases.  It has to reconnect before its turn comes."""
 MAJORITY, EVERYONE = 2.0, 1.5
 """The least lengths of the recovery phases, in leases."""
-SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 30, 30.0
+SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 34, 30.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 TEMPLATE_DETECT_S = 1.5
 """The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
@@ -82,6 +82,7 @@ class Roles(NamedTuple):
 
 
 _NEED_THREE_STORES = ("minority", "majority-without-leader")
+_NOUNS = {ACTING: "the holder", STORE: "the store", STORE_LEADER: "the store's leader"}
 
 
 class _Step(NamedTuple):
@@ -95,8 +96,8 @@ class _Step(NamedTuple):
 
 
 def default_s(lease_s: float, stores: int = 1) -> float:
-    """The time limit in which the basic scenarios fit.  A store of several servers has one more scenario."""
-    return float(math.ceil((DEFAULT + (4 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
+    """The time limit in which the basic scenarios fit.  A store of several servers has two more scenarios."""
+    return float(math.ceil((DEFAULT + (8 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
 
 
 def cut_shape(limits: Limits) -> str:
@@ -167,17 +168,29 @@ def _refuse_data_faults_on_small_store(roles: Roles) -> None:
         )
 
 
-def untried(planned: Schedule, ran: Schedule) -> list[str]:
-    """The basic faults that were planned and that the time limit left out altogether, as in "pause of the holder"."""
+def untried(schedule: Schedule, stores: int) -> list[str]:
+    """The basic faults that a schedule lacks, as in "pause of the holder".  Those of the store must outlast the lease.
 
-    def basic_faults(schedule: Schedule) -> Iterator[str]:
-        for fault in schedule.faults:
-            if fault.targets == ACTING and fault.kind in (CUT[0], REFUSE[0], PAUSE[0], KILL[0], STOP[0]):
-                yield f"{fault.kind} of the holder"
-            elif fault.targets == STORE:
-                yield "fault of the store"
+    >>> untried(draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause")), 4.0, 166.0), stores=1)
+    ['partition of the holder', 'refuse of the holder', 'pause of the store']
+    """
+    basic = [(kinds, ACTING) for kinds in (CUT, REFUSE, PAUSE, KILL, STOP)]
+    basic += [(kinds, target) for target in _store_targets(stores) for kinds in (KILL, PAUSE)]
+    tried = {
+        (fault.kind, fault.targets)
+        for fault in schedule.faults
+        if fault.targets == ACTING or (fault.for_s or math.inf) > schedule.lease_time_s
+    }
+    return [
+        f"{kinds[0]} of {_NOUNS[target]}"
+        for kinds, target in basic
+        if not any((kind, target) in tried for kind in kinds)
+    ]
 
-    return sorted(set(basic_faults(planned)) - set(basic_faults(ran)))
+
+def _store_targets(stores: int) -> list[str]:
+    """The store as a whole, and its leader if it has several servers."""
+    return [STORE, STORE_LEADER][: min(stores, 2)]
 
 
 def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
@@ -197,10 +210,10 @@ def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool)
             _Step(STOP + KILL + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
             _Step(KILL + STOP + REFUSE + CUT + PAUSE, ACTING, BRIEF, held=True),
         ],
-        [_Step(rng.choice((KILL, PAUSE)) + KILL + PAUSE + STOP + CUT + REFUSE, STORE)],
     ]
-    if stores > 1:
-        scenarios.append([_Step(rng.choice((KILL, CUT)) + KILL + CUT + PAUSE + STOP + REFUSE, STORE_LEADER, held=True)])
+    for target in _store_targets(stores):
+        held = target == STORE_LEADER
+        scenarios += [[_Step(KILL + STOP + REFUSE, target, held=held)], [_Step(PAUSE + CUT, target, held=held)]]
     rng.shuffle(scenarios)
     return scenarios
 

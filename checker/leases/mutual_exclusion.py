@@ -8,17 +8,24 @@ Two leaderships overlap if each had surely begun before the other surely ended. 
 
 An overlap that the excuses cover is a *limit* of leases, and any other is a violation.  Callbacks that say "I stopped"
 play no part: in most bugs of this kind, none comes in time.
+
+Two things look like an overlap and do not prove one, so they make the promise unknown:
+
+*   One late act.  Its work may have been done in time, and only its line held up.  The same excuses apply to it.
+*   Candidates that do not announce their leaderships, and seem to act together before any fault.  They may take turns.
 """
 
 from __future__ import annotations
 
 import statistics
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from onethrone.checker.history import Op
 from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
 from onethrone.checker.leases.findings import NEVER_MOVED, Findings
-from onethrone.checker.leases.leaderships import Leadership
+from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
@@ -26,6 +33,12 @@ from onethrone.checker.results import Reason, Result, Violation, format_age, sec
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.wording import PromiseSummary
+
+LINE_DELAY_NS = 200_000_000
+"""Maximum time by which a line can be late on a host that reports no stall."""
+
+TURNS_UNCLEAR = "turns-unclear"
+HOW_TO_TAKE_TURNS = "print LEAD before each turn, once you hold the lock, and ACT at least three times in the turn"
 
 
 @dataclass
@@ -41,6 +54,11 @@ class Overlap:
     def hosts(self) -> tuple[str, ...]:
         """The two candidates, sorted."""
         return tuple(sorted((self.older.host, self.newer.host)))
+
+    @property
+    def may_be_turns(self) -> bool:
+        """Whether quick turns would look the same, since neither says when a leadership begins."""
+        return not (self.older.announced or self.newer.announced)
 
 
 def overlaps_of(leaderships: Sequence[Leadership], pace_ns: int) -> list[Overlap]:
@@ -101,12 +119,17 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     excuses, findings = Excuses(record), Findings(PROMISE, record, facts)
     overlaps = overlaps_of(leaderships, lease.pace_ns)
     limits_ns, stalls = [], _StalledOverlaps(lease)
-    for overlap in overlaps:
-        if overlap.until - overlap.since <= lease.tolerance_ns:
-            continue
-        judgment = excuses.judge(overlap.hosts, overlap.since, overlap.until)
+    suspects = [
+        (overlap, excuses.judge(overlap.hosts, overlap.since, overlap.until))
+        for overlap in overlaps
+        if overlap.until - overlap.since > lease.tolerance_ns
+    ]
+    if turns := _doubt_about_turns(record, suspects):
+        findings.doubt(turns)
+        suspects = [(overlap, judgment) for overlap, judgment in suspects if not overlap.may_be_turns]
+    for overlap, judgment in suspects:
         violation = _describe(overlap, judgment, findings)
-        if not (lease.probed or overlap.older.announced or violation.faults or judgment.excuse):
+        if overlap.may_be_turns and not (lease.probed or judgment.excuse or _is_cut_off(record, overlap)):
             violation.message += " (if they only take turns, print LEAD before each turn)"
         if lease.strict:
             findings.accuse(violation)
@@ -114,7 +137,7 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
             findings.accuse(violation, judgment.doubt)
         elif findings.excuse(violation, stalls.doubt(overlap, judgment)):
             limits_ns.append(overlap.until - overlap.since)
-    for reason in _doubts(leaderships):
+    for reason in () if turns else (*_doubts(leaderships), *_doubts_about_late_acts(record, excuses)):
         findings.doubt(reason)
     stats = {
         "acts": sum(1 + act.value.folded for leadership in leaderships for act in leadership.acts),
@@ -125,8 +148,71 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     }
     if (pace_ns := _usual_window_ns(leaderships)) > lease.pace_ns:
         stats["slow_pace_s"] = seconds(pace_ns)
-    record.limits = findings.limits
+    record.limits, record.turns_unclear = findings.limits, turns is not None
     return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
+
+
+def _is_cut_off(record: LeaseRecord, overlap: Overlap) -> bool:
+    """Whether one of the two could not reach the store when the overlap began, and so was not taking turns."""
+    return any(cut <= overlap.since < healed for host in overlap.hosts for cut, healed in record.spans("cut-off", host))
+
+
+def _doubt_about_turns(record: LeaseRecord, suspects: Sequence[tuple[Overlap, Judgment]]) -> Reason | None:
+    """If candidates alternate before any fault and do not announce it, none of their overlaps proves anything."""
+    if record.lease.probed:
+        return None
+    alternations = [
+        (overlap.since, overlap.hosts)
+        for overlap, judgment in suspects
+        if overlap.may_be_turns and (judgment.excuse is None or record.lease.strict)
+    ]
+    alternations += [(one.begun, (one.host, one.unclear.host)) for one in record.leaderships if one.unclear]
+    if not alternations or min(alternations)[0] >= record.first_step:
+        return None
+    hosts = tuple(sorted(min(alternations)[1]))
+    message = (
+        f"{join_with_and(hosts)} seemed to act together before any fault. Either they have no working lock, or they "
+        f"take quick turns. If they take turns, {HOW_TO_TAKE_TURNS}"
+    )
+    return Reason(TURNS_UNCLEAR, message, hosts)
+
+
+def _late_acts(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadership]]:
+    """Yields each last act of a leadership whose line came well after a rival had begun, with that rival.
+
+    Earlier acts need no such check: the window of the next act proves as much as their lines do.
+    """
+    begins = [leadership.begun for leadership in leaderships]
+    lasts = []
+    for leadership in leaderships:
+        act = leadership.acts[-1]
+        if (printed := act.earliest - LINE_DELAY_NS) > earliest(act):
+            lasts.append(act)
+            first = bisect_left(begins, max(leadership.begun, earliest(act)))
+            successors = leaderships[first : bisect_left(begins, printed)]
+            yield from ((act, rival) for rival in successors if rival.host != leadership.host)
+    lasts.sort(key=lambda act: act.earliest)
+    lines = [act.earliest for act in lasts]
+    for rival in leaderships:
+        during = lasts[bisect_right(lines, rival.begun + LINE_DELAY_NS) : bisect_left(lines, rival.lasted)]
+        yield from ((act, rival) for act in during if act.process != rival.host and act.latest < rival.lasted)
+
+
+def _doubts_about_late_acts(record: LeaseRecord, excuses: Excuses) -> Iterator[Reason]:
+    """Yields a reason for each late act that nothing explains.  The window of a probe is all that is known of it."""
+    named: set[int] = set()
+    for act, rival in () if record.lease.probed else _late_acts(record.leaderships):
+        hosts = (str(act.process), rival.host)
+        judgment = excuses.judge(hosts, max(rival.begun, earliest(act)), act.earliest - LINE_DELAY_NS)
+        allowed = ("paused", "stalled") if record.lease.strict else EXCUSES
+        if (judgment.excuse not in allowed or judgment.doubt) and act.index not in named:
+            named.add(act.index)
+            message = (
+                f"{act.process} acted once more at {seconds(act.time)} s, "
+                f"{format_age(seconds(act.time - rival.begun))} after {rival.host} had taken over, and no pause or "
+                "stall explains that. It may have worked without the lease: check the lease right before each act"
+            )
+            yield Reason("late-act", message, hosts)
 
 
 def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
@@ -166,7 +252,7 @@ def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
         yield Reason(
             "too-few-acts",
             "no leadership had enough acts for an overlap to show; "
-            "act several times a second, with one token per leadership",
+            "print ACT at least three times in each, from its start to its end, and keep one token for all of them",
         )
 
 

@@ -76,6 +76,8 @@ class LeaseRecord:
         """The hosts that acted before the phase `end`."""
         self.ended: int | None = None
         """The time, in ns, of the phase `end`."""
+        self.first_step = FOREVER
+        """The time, in ns, of the first op of the nemesis that is no `arm`."""
         self.last_step = -FOREVER
         """The time, in ns, of the last op of the nemesis before that phase."""
         self.last_period: Period | None = None
@@ -84,6 +86,8 @@ class LeaseRecord:
         """The time, in ns, from which nothing was recorded because of `RECORDS_MAX`."""
         self.limits: list[Violation] = []
         """The overlaps that no lease could have prevented, once `mutual-exclusion` has been judged."""
+        self.turns_unclear = False
+        """Whether the candidates seemed to act together before any fault, likewise."""
         self._switches: defaultdict[tuple[str, ...], Switch] = defaultdict(Switch)
         self._seen: tuple[object, ...] = ()
         self._effects = (0, 0)
@@ -168,6 +172,7 @@ class LeaseRecord:
             self._exited.add(host)
 
     def _note_step(self, op: Op, step: FaultOp) -> None:
+        self.first_step = min(self.first_step, op.time)
         if self.ended is None:
             self.last_step = op.time
         if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):

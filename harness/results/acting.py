@@ -8,6 +8,7 @@ reads it, learns of the end of one too late for this.  The rules:
     that is longer.  Until the pace is known, it is a third of the lease.
 2.  The candidate whose leadership began last is taken for the holder.  One that lost the lease may act on beside it.
 3.  A candidate that resumes from a pause while a rival acts has won nothing.  It goes on with its old leadership.
+4.  `LEAD` begins a leadership at once, so candidates that take quick turns do not seem to act together.
 
 Example: n2 is cut off and goes on, and n3 takes over.
 
@@ -87,6 +88,12 @@ class ActingCandidates:
         self._leaderships.pop(host, None)
         self._paused.discard(host)
         self._waiting_since_ns[host] = now_ns
+
+    def saw_turn(self, host: str, now_ns: int) -> None:
+        """Rule 4, for a candidate that has acted just before."""
+        if (before := self._leaderships.get(host)) and now_ns - before.last_ns <= before.silence_ns:
+            self._leaderships[host] = before._replace(since_ns=now_ns)
+            self.acted[host] = now_ns
 
     def saw_pause(self, hosts: Iterable[str]) -> None:
         self._paused.update(hosts)

@@ -107,6 +107,8 @@ class ClusterMonitor:
     def _update_candidate(self, host: str, f: str) -> None:
         if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
             self._acting.saw_wait(host, self._recorder.now())
+        elif f == "lead":
+            self._acting.saw_turn(host, self._recorder.now())
         if f == "stopped" and self._exits[host].get("how") == "exit" and not self._exits[host].get("asked"):
             self._progress.log(f"{host} exited with code {self._exits[host].get('code')}")
 

@@ -21,6 +21,7 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_o
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
+from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -66,6 +67,8 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
+    if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
+        lines.append(f"{untried.capitalize()}.")
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")
         lines.append(f"At most {limit} may be down at a time (--max-down): faults wait until servers have rejoined.")

@@ -25,7 +25,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
-from onethrone.checker.parsing import parse_value
+from onethrone.checker.parsing import MissingEpoch, parse_value
 from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp
 from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
@@ -76,6 +76,17 @@ _EVENT_ERRORS = {
     "tail-failed": "its {stream} cannot be read: {error}",
 }
 """The events after which a run no longer follows its plan, with their messages."""
+
+
+class NoEpochs(UsageError):
+    """A system claims `unique-leader`, and its leader names no epoch.  No run of it can be judged."""
+
+    def __init__(self, system: str, host: str) -> None:
+        super().__init__(
+            f"{host} leads without an epoch, but {system} claims unique-leader, which needs one",
+            remedy="Report the leader's epoch. If the system has none, give its profile the claim "
+            'PromiseClaim("unique-leader", "reported").',
+        )
 
 
 class Intake:
@@ -334,6 +345,8 @@ class Intake:
         try:
             parse_value(decode(encode(op)), self._run)
         except (InvalidValue, OverflowError, TypeError, UnicodeEncodeError, *JSON_ERRORS) as problem:
+            if isinstance(problem, MissingEpoch) and self.refusal is None:
+                self.refusal = NoEpochs(self._run.system or "the system", str(op.process))
             return str(problem)
         return ""
 

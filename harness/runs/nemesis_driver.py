@@ -88,17 +88,21 @@ class NemesisDriver:
         rejoin_s: float = 60.0,
         watch: Watch | None = None,
         election: ElectionKind = AMONG_SERVERS,
+        objection: Callable[[], str] = lambda: "",
     ) -> None:
         """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
 
         `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
         hit counts as down whatever it reported last: it may be about to find that it was dropped.
+
+        `objection` is asked until the first fault starts.  If it gives a reason, the schedule ends there.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch
         self._election = election
+        self._objection = objection
         self._send_all = send_all
         self._arm = arm
         self._triggered = sum(fault.when is not None for fault in schedule.faults)
@@ -135,13 +139,17 @@ class NemesisDriver:
 
     def _walk(self, pool: ThreadPoolExecutor, cursor: ScheduleCursor) -> None:
         """Do each entry when it is due, counted from now.  Returns after the last one, or when it has to end early."""
-        started = time.monotonic()
+        started, is_calm = time.monotonic(), True
         while (entry := cursor.next) is not None:
             lost_s = self._await_entry(entry, started + entry.at_s)
             started += lost_s
             cursor.shorten(lost_s)
             if self._ends_within(0.0):
                 break
+            if is_calm and entry.fault and (objection := self._objection()):
+                self._progress.log(f"{objection}, so no fault is injected")
+                break
+            is_calm &= entry.step != START
             if entry.step == WAIT:
                 cursor.advance(self._await_condition(entry, started + entry.at_s))
             else:

@@ -73,6 +73,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.elections.interface import ElectionRules, Watch
+from onethrone.harness.runs.intake import NoEpochs
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
@@ -83,7 +84,6 @@ from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
-from onethrone.nemesis import lease_storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import DATA_COPY
@@ -100,6 +100,7 @@ REFUSALS: dict[type, str] = {
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
     NoAct: "no act can be judged",
+    NoEpochs: "the leader names no epoch",
 }
 
 EXIT_GRACE_S = 5.0
@@ -194,7 +195,7 @@ def execute(
     Args:
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
-        refuse_logs: Raise the last four errors below, instead of returning them as a `failure` like any other.
+        refuse_logs: Raise the last five errors below, instead of returning them as a `failure` like any other.
         live: Called once the cluster has a leader, to inject the faults.
         on_folder: Called with the run's folder, as soon as that exists.
 
@@ -208,6 +209,7 @@ def execute(
         UnusableClients: The system's client starts on no host.  The folder stays, too.
         UnrunnableCommand: A server's command needs a program that its host lacks.  The folder stays, too.
         NoAct: No candidate for a lease acted.  The folder stays, too.
+        NoEpochs: The system claims `unique-leader`, and its first leader names no epoch.  The folder stays, too.
     """
     progress.hold_clock()
     fixed_schedule = None if live else _check_schedule(plan, progress)
@@ -498,16 +500,24 @@ class Phases:
             rejoin_s=self.plan.time.start_s,
             watch=watch,
             election=self.run_op.election,
+            objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
         )
         self.not_undone = driver.not_undone
+        untried = self.log_untried(schedule)
         try:
             with self.showing_time_left(schedule):
                 driver.run()
         finally:
             self.save_times(driver.cursor.recorded())
-        if untried := lease_storm.untried(schedule, driver.cursor.recorded()):
-            self.progress.log(f"there was no time for a {' or a '.join(untried)}; raise --time-limit to try all")
+        self.log_untried(driver.cursor.recorded(), known=untried)
         return driver
+
+    def log_untried(self, schedule: Schedule, known: str = "") -> str:
+        """Log which of the usual faults a drawn schedule lacks, unless that is `known`.  Returns the line."""
+        untried = "" if self.plan.nemesis.schedule else self.rules.describe_untried(schedule)
+        if untried != known:
+            self.progress.log(untried)
+        return untried
 
     def run_live(
         self,
@@ -619,8 +629,12 @@ class Phases:
         condition: Callable[[ClusterMonitor, Sequence[str]], bool],
     ) -> None:
         """Raises HarnessError if the condition does not hold for all servers in time, or if one has exited."""
-        monitor, names = self.monitor, self.servers
-        reached = monitor.wait(lambda _: condition(monitor, names) or bool(self.exited()), self.start_s)
+        monitor, names, intake = self.monitor, self.servers, self.deployment.intake
+        reached = monitor.wait(
+            lambda _: condition(monitor, names) or bool(self.exited() or intake.refusal), self.start_s
+        )
+        if intake.refusal:
+            raise intake.refusal
         if self.exited():  # the others may be about to exit for the same reason
             monitor.wait(lambda _: monitor.all_exited(names), EXIT_GRACE_S)
         if self.exited() or not reached:

@@ -164,11 +164,53 @@ def test_a_run_without_a_lease_has_no_trace_of_one(tmp_path: Path) -> None:
 # ---- dating and leaderships ----
 
 
-@pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
-def test_one_late_line_may_be_of_an_early_act(late_acts: int, expected: str, judge: Judge) -> None:
+@pytest.mark.parametrize("at", [25, 35, 80], ids=["in its leadership", "after a long silence", "after the heal"])
+@pytest.mark.parametrize(("late_acts", "expected"), [(1, "unknown: late-act"), (2, "overlap")])
+def test_one_late_line_neither_accuses_nor_acquits(at: float, late_acts: int, expected: str, judge: Judge) -> None:
     story = handover()
-    story.acts("n2", 25, 25 + (late_acts - 1) * 0.2)
+    story.acts("n2", at, at + (late_acts - 1) * 0.2)
     assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("at", "terms", "happens", "expected"), [
+    (20.1, {}, lambda story: None, "valid"),
+    (20.3, {}, lambda story: None, "unknown: late-act"),
+    (21, {"tolerance_s": 1}, lambda story: None, "valid"),
+    (22, {"tolerance_s": 1}, lambda story: None, "unknown: late-act"),
+    (35, {}, lambda story: story.pause("n2", 17.1, 35), "valid"),
+    (35, {"strict": True}, lambda story: story.pause("n2", 17.1, 35), "valid"),
+    (35, {}, lambda story: story.pause("n2", 25, 35), "unknown: late-act"),
+    (35, {}, lambda story: story.pause("n4", 17.1, 35), "unknown: late-act"),
+    (50, {}, lambda story: story.pause("n2", 17.1, 35), "unknown: late-act"),
+    (22, {}, lambda story: story.starve("n2", 17, 23, late_s=2), "valid"),
+    (35, {}, lambda story: story.starve("n2", 17, 36, late_s=0.3), "unknown: late-act"),
+    (25, {"volatile": True}, lambda story: story.kill("n1", 15, 18), "valid"),
+    (25, {"volatile": True, "strict": True}, lambda story: story.kill("n1", 15, 18), "unknown: late-act"),
+])  # fmt: skip
+def test_what_explains_a_late_act(at: float, terms: Any, happens: Any, expected: str, judge: Judge) -> None:
+    story = handover(**terms)
+    story.acts("n2", at, at)
+    happens(story)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("lead", "expected"), [(True, "unknown: late-act"), (False, "valid")])
+def test_an_act_after_the_successor_has_gone_is_late_only_without_a_new_lead(
+    lead: bool, expected: str, judge: Judge
+) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 17, lead=lead)
+    story.cut_off("n2", 10, 22)
+    story.acts("n3", 20, 30)
+    story.acts("n2", 32, 32)
+    story.acts("n4", 34, 60)
+    assert judge(story.finish(60)) == expected
+
+
+def test_a_late_act_after_an_excused_overlap_is_named(tmp_path: Path) -> None:
+    story = paused_leader(stops_at=41)
+    story.acts("n2", 70, 70)
+    assert "n2 acted once more at 70.0 s, 50.0 s after n3 had taken over" in story.check(tmp_path).summary
 
 
 @pytest.mark.parametrize(("error_s", "expected"), [(0.4, "overlap"), (0.6, "valid")])
@@ -213,7 +255,7 @@ def test_a_restart_or_a_want_begins_a_leadership(
     assert judge(story.finish(60)) == "valid"
 
 
-@pytest.mark.parametrize(("late_acts", "expected"), [(1, "valid"), (2, "overlap")])
+@pytest.mark.parametrize(("late_acts", "expected"), [(1, "unknown: late-act"), (2, "overlap")])
 def test_a_late_line_does_not_begin_the_next_leadership(late_acts: int, expected: str, judge: Judge) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 10)
@@ -224,13 +266,60 @@ def test_a_late_line_does_not_begin_the_next_leadership(late_acts: int, expected
     assert judge(story.finish(60)) == expected
 
 
-@pytest.mark.parametrize(("lead", "at", "hinted"), [(False, 5, True), (True, 5, False), (False, 15, False)])
-def test_an_overlap_without_a_fault_may_be_a_missing_lead(lead: bool, at: float, hinted: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("lead", "cut_off", "hinted"), [(False, "n4", True), (True, "n4", False), (False, "n2", False)]
+)
+def test_an_overlap_may_be_a_missing_lead(lead: bool, cut_off: str, hinted: bool, tmp_path: Path) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 60, lead=lead)
-    story.acts("n3", at, at + 0.4)
-    story.cut_off("n4", 10, 40)
+    story.acts("n3", 15, 15.4)
+    story.cut_off(cut_off, 10, 40)
     assert ("print LEAD" in story.finish(60).check(tmp_path).summary) == hinted
+
+
+@pytest.mark.parametrize(("begins", "terms", "lines", "expected"), [
+    (5, {}, {}, "unknown: turns-unclear"),
+    (5, {"strict": True}, {}, "unknown: turns-unclear"),
+    (5, {}, {"lead": True}, "overlap"),
+    (5, {"probed": True}, {}, "overlap"),
+    (11, {}, {}, "overlap"),
+])  # fmt: skip
+def test_candidates_that_act_together_before_any_fault_may_take_turns(
+    begins: float, terms: Any, lines: Any, expected: str, judge: Judge
+) -> None:
+    story = LeaseStory(**terms)
+    story.acts("n2", 1, 60, **lines)
+    story.acts("n3", begins, 60, **lines)
+    story.acts("n4", 45, 60, **lines)
+    story.cut_off("n4", 10, 40)
+    assert judge(story.finish(60)) == expected
+
+
+def test_a_run_that_stops_before_any_fault_gives_both_reasons(tmp_path: Path) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 3)
+    story.acts("n3", 1.1, 3.1)
+    assert story.finish(3.2).check(tmp_path).headline == (
+        "Unknown: mutual-exclusion: n2 and n3 seemed to act together before any fault. Either they have no working "
+        "lock, or they take quick turns. If they take turns, print LEAD before each turn, once you hold the lock, and "
+        "ACT at least three times in the turn."
+    )
+
+
+def test_slow_turns_before_any_fault_put_later_overlaps_in_doubt(judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 3)
+    story.acts("n3", 3.2, 5)
+    story.acts("n2", 5.2, 60)
+    story.acts("n3", 20, 60)
+    story.cut_off("n4", 10, 40)
+    assert judge(story.finish(60)) == "unknown: turns-unclear"
+
+
+def test_a_store_needs_no_epochs(judge: Judge) -> None:
+    story = handover()
+    story.add("n1", "info", "state", {"role": "LEADING", "established": True}, at=0.5)
+    assert judge(story) == "valid"
 
 
 def test_slow_candidates_that_take_turns_overlap(judge: Judge) -> None:

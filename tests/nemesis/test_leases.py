@@ -170,8 +170,9 @@ def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int
         waiters = [("kill", "followers", False), ("partition", "followers", True)]
         at = names.index(waiters[0])
         assert names[at : at + 4] == [*waiters, ("stop", "acting", False), ("kill", "acting", False)]
-        assert bool({("kill", "store", True), ("pause", "store", True)} & set(names)) == (stores > 0)
-        assert stores < 3 or {("kill", "store-leader", True), ("partition", "store-leader", True)} & set(names)
+        for kind in ("kill", "pause"):
+            assert ((kind, "store", True) in names) == (stores > 0)
+            assert stores < 3 or (kind, "store-leader", True) in names
         firsts.add(names[0])
     assert len(firsts) >= 5
 
@@ -223,8 +224,16 @@ def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int)
         cursor = ScheduleCursor(drawn(seed))
         while cursor.next is not None:
             cursor.advance(wait_s if cursor.next.step == WAIT else 0.0)
-        return lease_storm.untried(drawn(seed), cursor.recorded())
+        return lease_storm.untried(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
     assert "stop of the holder" in untried(wait_s=60.0)
     assert "partition of the holder" not in untried(wait_s=60.0)  # the last fault always runs
+
+
+def test_basic_faults_that_were_never_drawn_are_named_too() -> None:
+    no_pause = drawn(1, stores=3, kinds=("partition", "refuse", "kill", "stop"))
+    assert lease_storm.untried(no_pause, 3) == [f"pause of the {who}" for who in ("holder", "store", "store's leader")]
+    assert "kill of the store" in lease_storm.untried(drawn(1, duration_s=32.0), 1)
+    brief = replace(drawn(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
+    assert "kill of the store" in lease_storm.untried(brief, 1)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from onethrone.checker.history import Op
+from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
@@ -93,5 +94,7 @@ def _check_promises(verdict: Verdict) -> Iterator[Finding]:
             remedy = "Compare this with the logs: only the candidate that holds the lease may act."
             message = f"broken: {result.violations[0].message}"
             yield Finding("Promises", "problem", "broken", result.name, message, remedy)
+        elif turns := next((reason for reason in result.unknown if reason.code == TURNS_UNCLEAR), None):
+            yield Finding("Promises", "problem", turns.code, result.name, turns.message)
         else:
             yield Finding("Promises", "ok", "not-broken", result.name, "judged, and not broken by one kill")

@@ -5,7 +5,7 @@ The rules:
 1.  The candidates start together, once the store serves.  The run begins when one acts and the others have lined up.
 2.  Nobody is accused before the first act.  Without one, we cannot tell a broken election from a wrong command.
 3.  The wait ends early when it is hopeless: every candidate keeps exiting, or just one prints ACT in the wrong way.
-4.  Candidates that all act at once are not refused.  That is a violation, and the checker reports it.
+4.  Candidates that all act at once are not refused.  The checker judges that (`LeaseRules.objection`).
 """
 
 from __future__ import annotations

@@ -68,6 +68,9 @@ class ElectionRules(Protocol):
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""
 
+    def describe_untried(self, drawn: Schedule) -> str:
+        """Returns a line that names the faults which a default run has and this schedule lacks; "" if it has all."""
+
     def start_s(self, planned_s: float) -> float:
         """Returns the seconds that the servers get to elect their first leader, if the plan gives `planned_s`."""
 
@@ -90,6 +93,9 @@ class ElectionRules(Protocol):
             NoAct: No candidate acted.
             HostError: A host did not start its candidate.
         """
+
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
+        """Returns why no fault could make this run valid, or "".  Call it just before the first fault."""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> Watch:
         """Returns a watch that listens to the recorder.  Call this right after recording `run_op`, the first op."""

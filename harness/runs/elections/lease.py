@@ -10,7 +10,10 @@ import msgspec
 
 from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
 from onethrone.checker.history import Op
+from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.checker.verdict import check
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -22,6 +25,9 @@ from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
+
+CATCH_UP_S = 10.0
+"""Seconds that the hosts get to send their latest acts."""
 
 
 class LeaseRules:
@@ -64,6 +70,14 @@ class LeaseRules:
         """None are known before the run.  The verdict says if no fault outlasted the lease."""
         return iter(())
 
+    def describe_untried(self, drawn: Schedule) -> str:
+        if not (untried := lease_storm.untried(drawn, drawn.servers - len(self._profile.candidates))):
+            return ""
+        return (
+            f"this run leaves out the {join_with_and(untried)}; "
+            "to try all, raise --time-limit, and check that --kinds, --never and --max-down allow them"
+        )
+
     def start_s(self, planned_s: float) -> float:
         """The store gets at least its whole bound."""
         claims, boot_s = self._profile.claims, self._profile.timing.boot_bound_s
@@ -79,6 +93,14 @@ class LeaseRules:
         deployment.start_candidates(deadline_s)
         monitor.log("candidates are started; waiting for a first act")
         await_first_act(deployment, monitor, self._profile, str(logs))
+
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
+        """The checker decides whether the candidates act together, so the verdict is sure to give the same reason."""
+        if len(monitor.view().acted) < 2:
+            return ""
+        deployment.catch_up(CATCH_UP_S)
+        is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).unknown)
+        return "the candidates seem to act together already" if is_unclear else ""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> LeaseWatch:
         return LeaseWatch(recorder, monitor, msgspec.convert(run_op.value, RunOp), self._lease)

@@ -20,6 +20,9 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     If `takeover` is not claimed, as for a lock that never expires, such waits would leave no time for other faults.
     So a fault is then held for three leases, and only the last one for the whole time.
 
+Candidates that announce many turns would meet rule 2 or 4 for ever.  So their wait ends with a turn that begins after a
+third of a lease, or after one and a half under a fault.
+
 Between two faults, a wait then goes on until every candidate is `ready`, at most for the bound of `takeover`.  One that
 is still catching up could not take over, and the next outage would be ours.
 
@@ -53,6 +56,8 @@ BOOT_MAX = 2.0
 """The longest time that rule 4 gives a candidate to boot, in leases."""
 TURNS = 2.0
 """How long rule 4 watches candidates that take turns, in leases."""
+QUICK_TURNS = 4
+"""Number of `lead` lines within one wait that show that the candidates take turns."""
 UNCLAIMED = 3.0
 """The shorter time of rule 6, in leases."""
 MARGIN_S = 1.0
@@ -97,6 +102,8 @@ class LeaseWatch:
         self._unready: set[str] = set()
         self._first_turn_s = -1.0
         """When rule 4 first applied after the last step."""
+        self._leads_s: deque[float] = deque(maxlen=QUICK_TURNS)
+        """When the latest leaderships were announced."""
         self._zombies: set[tuple[str, int]] = set()
         """The host and the beginning of each leadership that goes on for ever."""
         recorder.listener = self._ops.append
@@ -112,6 +119,7 @@ class LeaseWatch:
             elif op.f == "ready":
                 (self._unready.discard if op.value["ready"] else self._unready.add)(str(op.process))
             elif op.f == "lead":
+                self._leads_s.append(op.time / 1e9)
                 self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
             elif op.f == "act" and self._boot_s is None:
                 took_s = op.time / 1e9 - self._started_s.get(str(op.process), op.time / 1e9)
@@ -170,6 +178,15 @@ class LeaseWatch:
             return _after(now_s - self._step_s, self._store_bound_s, BOUND)
         if not any(map(self._disrupts, self._faults.values())):
             self._disrupted_s = None
+        return CONVERGED if self._has_taken_turns() else self._await_candidates(stores, effects, now_s)
+
+    def _has_taken_turns(self) -> bool:
+        since_s, leads_s = max(self._step_s, self._store_back_s), self._leads_s
+        needed_s = (UNNOTICED if self._faults else STABLE) * self._lease.duration_s
+        return len(leads_s) == QUICK_TURNS and leads_s[0] > since_s and leads_s[-1] - since_s >= needed_s
+
+    def _await_candidates(self, stores: Sequence[str], effects: Collection[Effect], now_s: float) -> str:
+        """Rules 2 to 6."""
         acting = self._monitor.leaderships()
         self._zombies &= {leadership[:2] for leadership in acting}
         leaderships = [leadership for leadership in acting if leadership[:2] not in self._zombies]

@@ -64,6 +64,10 @@ class ServerRules:
         yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
         yield from _partial_cuts(schedule)
 
+    def describe_untried(self, drawn: Schedule) -> str:
+        """No fault is part of every storm."""
+        return ""
+
     def start_s(self, planned_s: float) -> float:
         return planned_s
 
@@ -75,6 +79,10 @@ class ServerRules:
 
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """There are none."""
+
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
+        """The servers have a leader by now, which is all that a run needs."""
+        return ""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> ServerWatch:
         return ServerWatch(recorder, run_op, self._profile.timing.detect_s)

@@ -210,13 +210,14 @@ class LeaseCase(Case):
                 parts[-1].acts.append(act)
         return sorted(parts, key=lambda leadership: (leadership.begun, self.place(leadership.acts[0])))
 
-    def has_unclear_leadership(self) -> bool:
-        return any(
-            previous["time"] < other.acts[0]["time"] < act["time"]
+    def acts_after_unclear_silences(self) -> list[Value]:
+        return [
+            act
             for leadership in self.first_leaderships
             for previous, act in pairwise(leadership.acts)
             for other in self.ended_between(leadership, previous, act)
-        )
+            if previous["time"] < other.acts[0]["time"] < act["time"]
+        ]
 
     @cached_property
     def lead_moved(self) -> bool:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import combinations
+from itertools import combinations, permutations
 
-from tests.checker.referee.cluster import Interval, Value, latest
+from tests.checker.referee.cluster import FOREVER, Interval, Value, earliest, latest
 from tests.checker.referee.lease_case import Judgment, Leadership, LeaseCase, Suspect, number, window_start
+
+LINE_DELAY = 200_000_000
 
 
 @dataclass
@@ -15,11 +17,13 @@ class Overlap:
     since: int
     until: int
     leaderships: set[Leadership]
+    announced: bool
+    """Whether one of the two leaderships with which it began is."""
 
 
 def overlaps(case: LeaseCase, hosts: tuple[str, str]) -> list[Overlap]:
     each = [
-        Overlap(since, max(since + 1, min(one.lasted, two.lasted)), {one, two})
+        Overlap(since, max(since + 1, min(one.lasted, two.lasted)), {one, two}, one.announced or two.announced)
         for one, two in combinations(case.leaderships, 2)
         if {one.host, two.host} == set(hosts) and one.begun < two.lasted and two.begun < one.lasted
         for since in [max(one.begun, two.begun)]
@@ -34,11 +38,46 @@ def overlaps(case: LeaseCase, hosts: tuple[str, str]) -> list[Overlap]:
     return joined
 
 
+def long_overlaps(case: LeaseCase, hosts: tuple[str, str]) -> list[Overlap]:
+    return [overlap for overlap in overlaps(case, hosts) if overlap.until - overlap.since > case.tolerance]
+
+
+def may_take_turns(case: LeaseCase) -> bool:
+    first_fault = min((op["time"] for op in case.steps), default=FOREVER)
+    together = any(
+        overlap.since < first_fault
+        and not overlap.announced
+        and (case.strict or not Suspect(case, hosts, overlap.since, overlap.until).is_excused())
+        for hosts in combinations(case.candidates, 2)
+        for overlap in long_overlaps(case, hosts)
+    )
+    resumed = case.acts_after_unclear_silences()
+    unclear = [one for one in case.leaderships if one.acts[0] in resumed]
+    return not case.probed and (together or any(one.begun < first_fault for one in unclear))
+
+
+def has_late_act(case: LeaseCase) -> bool:
+    for own, rival in permutations(() if case.probed else case.leaderships, 2):
+        act = own.acts[-1]
+        since, until = max(rival.begun, window_start(act)), earliest(act) - LINE_DELAY
+        succeeds = rival.begun >= max(own.begun, window_start(act))
+        if own.host != rival.host and since < until and (succeeds or rival.lasted > latest(act)):
+            suspect = Suspect(case, (own.host, rival.host), since, until)
+            if not suspect.is_excused() or suspect.is_only_starved():
+                return True
+            if case.strict and suspect.excuse() not in ("paused", "stalled"):
+                return True
+    return False
+
+
 def mutual_exclusion(case: LeaseCase) -> Judgment:
     too_few_acts = bool(case.acts) and not any(leadership.lasted > leadership.begun for leadership in case.leaderships)
-    judgment = Judgment(unknown=too_few_acts or case.has_unclear_leadership(), tested=case.lead_moved)
+    judgment = Judgment(unknown=too_few_acts or bool(case.acts_after_unclear_silences()), tested=case.lead_moved)
+    judgment.unknown |= has_late_act(case)
+    takes_turns = may_take_turns(case)
+    judgment.unknown |= takes_turns
     for hosts in combinations(case.candidates, 2):
-        long = [overlap for overlap in overlaps(case, hosts) if overlap.until - overlap.since > case.tolerance]
+        long = [overlap for overlap in long_overlaps(case, hosts) if overlap.announced or not takes_turns]
         suspects = [Suspect(case, hosts, overlap.since, overlap.until) for overlap in long]
         for n, suspect in enumerate(suspects):
             judge_overlap(suspect, suspects[:n], judgment)

@@ -313,6 +313,7 @@ def test_bisect_skips_a_release_with_which_no_candidate_acts(tmp_path: Path) -> 
         'store = "none"\n'
         "start = '''\n"
         'test {release} = 2 && echo "No module named toy" && exit 1\n'
+        "echo LEAD\n"
         "while sleep 0.2; do if test {release} = 1 -o {index} = 0; then echo ACT; fi; done'''\n"
         "[settings]\nrelease = 1\n[lease]\nduration_s = 2\n"
     )

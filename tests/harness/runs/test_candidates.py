@@ -118,14 +118,16 @@ def test_dead_waiting_candidates_or_a_dead_store_accuse_nobody(tmp_path: Path, t
 
 
 @pytest.mark.leases
-def test_candidates_that_all_act_from_the_start_are_invalid_and_builds_are_sent(tmp_path: Path) -> None:
+def test_candidates_that_all_act_from_the_start_stop_the_run_and_builds_are_sent(tmp_path: Path) -> None:
     (tmp_path / "build").mkdir(mode=0o700)
     for name in ("echo", "sleep"):
         Path(shutil.copy(f"/bin/{name}", tmp_path / "build")).chmod(0o700)
     candidate = f"while :; do {tmp_path}/build/echo ACT; build/sleep 0.1; done"
     options = ["--store", "none", "--lease-time", "1s", "--candidate", candidate, "--upload", f"{tmp_path}/build"]
-    result = run(tmp_path, *options, hosts=2)
-    assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
+    result = run(tmp_path, *options, faults=(cut(2),), hosts=2)
+    assert result.returncode == 2, result.stdout + result.stderr
+    verdict = check(latest_run(tmp_path))
+    assert ([reason.code for reason in verdict.unknown], verdict.counts["faults"]) == (["turns-unclear"], {})
     assert "not found" not in (latest_run(tmp_path) / "n1/server.log").read_text()
 
 

@@ -197,6 +197,12 @@ def test_a_violation_that_is_recorded_after_a_line_that_cannot_be_used_is_still_
     assert "unique-leader" in verdict.broken
 
 
+def test_a_leader_without_an_epoch_refuses_a_run_that_judges_epochs(hosts: LocalHosts) -> None:
+    hosts.write("n2", HOSTILE["established without an epoch"]())
+    hosts.end()
+    assert "n2 leads without an epoch" in str(hosts.intake.refusal)
+
+
 def test_all_lines_that_can_be_used_count(hosts: LocalHosts) -> None:
     hosts.write("n1", leads(1, 1), b"\n", event("note", {"of": "no interest"}))
     hosts.write("n2", follows(2, 1, 1))

@@ -157,6 +157,21 @@ def test_candidates_that_take_short_turns_end_a_wait_after_two_leases(world: Wor
     assert outcomes == ["", "", "", "", "converged"]
 
 
+@pytest.mark.parametrize(("healed", "end_s"), [(False, 4.6), (True, 1.0)])
+def test_quick_turns_that_are_announced_are_no_overlap(world: World, healed: bool, end_s: float) -> None:
+    world.acts = {}
+    world.start("kill", "waiting")
+    if healed:
+        world.step("stop")
+    while not (outcome := world.watch.outcome()):
+        assert world.tick < 100
+        world.until(world.tick / 10 + 0.2)
+        world.report(host := "ac"[world.tick // 2 % 2], "lead")
+        world.monitor.saw_act(host)
+    assert (outcome, world.tick / 10) == ("converged", end_s)
+    assert not any("both act" in line for line in world.progress.lines)
+
+
 def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> None:
     world.start("partition", "waiting")
     world.step("stop", evidence={"b": {"silent_ms": {"10.0.0.1:2379": 8000}}})
