@@ -57,7 +57,7 @@ WAITER_CALM = 1.25
 """The calm after a waiting candidate was cut off, in leases.  It has to reconnect before its turn comes."""
 MAJORITY, EVERYONE = 2.0, 1.5
 """The least lengths of the recovery phases, in leases."""
-SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 34, 30.0
+SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 33, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 TEMPLATE_DETECT_S = 1.5
 """The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
@@ -171,8 +171,8 @@ def _refuse_data_faults_on_small_store(roles: Roles) -> None:
 def untried(schedule: Schedule, stores: int) -> list[str]:
     """The basic faults that a schedule lacks, as in "pause of the holder".  Those of the store must outlast the lease.
 
-    >>> untried(draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause")), 4.0, 166.0), stores=1)
-    ['partition of the holder', 'refuse of the holder', 'pause of the store']
+    >>> untried(draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause")), 4.0, 182.0), stores=1)
+    ['partition of the holder', 'refusal of connections of the holder', 'pause of the store']
     """
     basic = [(kinds, ACTING) for kinds in (CUT, REFUSE, PAUSE, KILL, STOP)]
     basic += [(kinds, target) for target in _store_targets(stores) for kinds in (KILL, PAUSE)]
@@ -182,7 +182,7 @@ def untried(schedule: Schedule, stores: int) -> list[str]:
         if fault.targets == ACTING or (fault.for_s or math.inf) > schedule.lease_time_s
     }
     return [
-        f"{kinds[0]} of {_NOUNS[target]}"
+        f"{KINDS[kinds[0]].noun or kinds[0]} of {_NOUNS[target]}"
         for kinds, target in basic
         if not any((kind, target) in tried for kind in kinds)
     ]

@@ -207,8 +207,8 @@ def test_an_act_after_the_successor_has_gone_is_late_only_without_a_new_lead(
     assert judge(story.finish(60)) == expected
 
 
-def test_a_late_act_after_an_excused_overlap_is_named(tmp_path: Path) -> None:
-    story = paused_leader(stops_at=41)
+def test_a_late_act_is_named(tmp_path: Path) -> None:
+    story = handover()
     story.acts("n2", 70, 70)
     assert "n2 acted once more at 70.0 s, 50.0 s after n3 had taken over" in story.check(tmp_path).summary
 

@@ -227,7 +227,7 @@ def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int)
         return lease_storm.untried(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
-    assert "stop of the holder" in untried(wait_s=60.0)
+    assert "graceful stop of the holder" in untried(wait_s=60.0)
     assert "partition of the holder" not in untried(wait_s=60.0)  # the last fault always runs
 
 

@@ -66,7 +66,7 @@ def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: i
 
 
 def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
-    script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42)
+    script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42).pause("n4", 5, 6)
     assert "n2 had led before, and acted again while n3 led" in str(opening(script, tmp_path))
 
 
@@ -171,7 +171,7 @@ def stale_for_good() -> Script:
         ),
         (scripts.no_takeover(), "n2 stopped acting when it was killed, and nobody took over", ["f1"]),
         (scripts.without_store(), "when n2 was cut off from the other candidates", ["f1"]),
-        (Script().acts("n2", 3).acts("n3", 3.1), "Check that they compete for the same one", []),
+        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "Check that they compete for the same one", []),
         (
             Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
             "n3 got token 1, which is lower than n2's earlier 7. The kill of n1 may have cost the store its data",
