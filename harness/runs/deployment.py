@@ -45,7 +45,7 @@ from onethrone.harness.systems.interface import (
     Inspection,
     System,
 )
-from onethrone.harness.systems.log_parsing import exit_reason, sample_line
+from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.kinds.backends import FAKETIME
@@ -450,6 +450,17 @@ class Deployment:
     def output(self, host: str) -> list[str]:
         """The last lines that the host's program printed itself.  Raises HostError."""
         return list(filter(str.strip, map(self._servers[host].unwrap, self._last_lines(host))))
+
+    def log_problems(self) -> dict[str, str]:
+        """By host, why its server's log is incomplete (`ServerSpec.check_log`).  A lost host has no entry."""
+        problems: dict[str, str] = {}
+
+        def check(host: str) -> None:
+            if (command := self._servers[host].check_log) and host not in self._unstarted:
+                problems[host] = printable(self._folders[host].run(shlex.join(command)))
+
+        self._on_each_host(check, raises=False)
+        return {host: problems[host] for host in self._servers if problems.get(host)}
 
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""

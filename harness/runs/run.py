@@ -81,7 +81,7 @@ from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, Node, System
-from onethrone.harness.systems.log_parsing import UnreadableLog
+from onethrone.harness.systems.log_parsing import IncompleteLog, UnreadableLog, by_hosts
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
@@ -97,6 +97,7 @@ MAKE_ROOM = Message("Make room there, or keep results elsewhere with ", Option("
 
 REFUSALS: dict[type, str] = {
     UnreadableLog: "a log is not understood",
+    IncompleteLog: "a log file cannot be read",
     UnusableClients: "the client does not start",
     programs.UnrunnableCommand: "a server's command cannot be run",
     NoAct: "no act can be judged",
@@ -657,7 +658,9 @@ class Phases:
             if line := self.deployment.exit_reason(exited[0]):
                 remedy += f" The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
-        unreadable = self.unreadable_logs()
+        unreadable, incomplete = self.unreadable_logs(), self.deployment.log_problems()
+        silent = self.monitor.silent(self.servers)
+        remedy += "".join(f"\n  {problem}" for problem in by_hosts(incomplete).splitlines())
         # The servers hold the ports that are to be tried.
         self.begin_shutdown()
         self.deployment.stop_servers(self.plan.time.collect_s)
@@ -674,6 +677,9 @@ class Phases:
                 f"no first leader came, and the servers are not to blame: {first}{more}",
                 remedy="`onethrone hosts check` tries the hosts again, `onethrone system check` a system's patterns.",
             )
+        if incomplete.keys() & silent and not exited:  # a server that has exited may have had no time to create it
+            self.host_problems = {name: f"{name}: {problem}" for name, problem in incomplete.items()}
+            raise IncompleteLog(incomplete, str(self.folder.path))
         if unreadable:
             self.host_problems = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
             source = self.system.profile().reports_from or "what the plug-in reads"
@@ -759,6 +765,8 @@ class Phases:
             self.progress.log(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
         else:
             self.deployment.inspect(host_folders, max(5.0, deadline - time.monotonic()))
+        for problem in () if reason else by_hosts(self.deployment.log_problems()).splitlines():
+            self.progress.log(f"warning: {problem}")
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}

@@ -515,6 +515,8 @@ class ServerSpec:
             none.  The harness quotes it when nothing in a log could be parsed.
         heartbeat: For a candidate for a lease, how it shows that it still acts.
         poller: For an attached server whose log does not show its state, the program that runs beside it and polls it.
+        check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
+            nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
     """
 
@@ -541,6 +543,7 @@ class ServerSpec:
     heartbeat: Heartbeat | None = None
     poller: ServerSpec | None = None
     shell_commands: Mapping[str, str] = field(default_factory=dict)
+    check_log: Sequence[str] = ()
 
     @property
     def argv(self) -> list[str]:

@@ -15,6 +15,7 @@ from datetime import datetime
 from onethrone.harness import UsageError
 from onethrone.harness.systems.log_formats import Symptom, SymptomKind
 from onethrone.harness.systems.reports import HostTime, ReportedError
+from onethrone.nemesis.formatting import join_names
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""
@@ -28,6 +29,7 @@ SIGNATURE_CHARS = 100
 """Number of characters to which `signature_of` cuts a message."""
 LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
+LOG_FILES_REMEDY = "Check log_files: its paths are relative to where `start` runs. If a file comes late, raise boot_s."
 
 _NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
 _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORECASE)
@@ -174,6 +176,25 @@ class UnreadableLog(UsageError):
     def __init__(self, samples: Mapping[str, str], remedy: str) -> None:
         self.samples = dict(samples)
         super().__init__("\n".join(_problem(host, line) for host, line in samples.items()), remedy=remedy)
+
+
+class IncompleteLog(UsageError):
+    """Some servers have reported nothing, and `problems` says by host why we could not read all of their logs."""
+
+    def __init__(self, problems: Mapping[str, str], logs: str) -> None:
+        super().__init__(
+            by_hosts(problems), remedy=f"{LOG_FILES_REMEDY}\n  No fault was injected. The logs are in {logs}."
+        )
+
+
+def by_hosts(problems: Mapping[str, str]) -> str:
+    """One line for each problem, with the hosts that have it.
+
+    >>> by_hosts({"n1": "no log", "n2": "no log"})
+    'n1 and n2: no log'
+    """
+    hosts = {problem: [host for host in problems if problems[host] == problem] for problem in problems.values()}
+    return "\n".join(f"{join_names(names)}: {problem}" for problem, names in hosts.items())
 
 
 def sample_line(lines: Iterable[str]) -> str:

@@ -27,6 +27,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
+from onethrone.harness.systems.log_parsing import LOG_FILES_REMEDY, IncompleteLog
 
 LOG_BYTES_MAX = 1 << 30
 LINE_BYTES_MAX = 1 << 20
@@ -110,6 +111,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
     findings = list(log_check.findings())
     if not smoke_run.began(ops):
         ran = all(op.value.get("asked") for op in ops if op.f == "stopped")  # else the patterns are not to blame
+        ran = ran and not isinstance(outcome.error, IncompleteLog)
         findings = [*_failed_start(outcome, ops, log_check, smoke_run.start_limit_s(plan)), *(findings if ran else ())]
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.headline))
@@ -139,11 +141,13 @@ def _failed_start(
     exits = {str(op.process): op.value.get("code") for op in ops if op.f == "stopped" and not op.value.get("asked")}
     timed_out = not exits and any(op.f == "stopped" and op.time > start_s * 1e9 for op in ops)
     remedy = "If the servers only need more time, raise boot_s." if timed_out else ""
+    if isinstance(outcome.error, IncompleteLog):
+        remedy = LOG_FILES_REMEDY
     if any(code in programs.UNRUNNABLE_CODES for code in exits.values()):
         remedy = f"A program cannot be run. {programs.HIDDEN} Upload it with [programs]."
     yield Finding("Start", "problem", "no-start", "the cluster", outcome.headline, remedy)
     counts = dict.fromkeys(exits, sys.maxsize)
-    if timed_out:  # later lines are about the shutdown
+    if timed_out and not isinstance(outcome.error, IncompleteLog):  # later lines are about the shutdown
         counts = dict.fromkeys(log_check.logs, 0)
         for batch in log_index.read(outcome.folder.path):
             if batch.until <= start_s * 1e9 and batch.host in counts:

@@ -19,7 +19,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Profile
-from onethrone.harness.systems.log_parsing import printable
+from onethrone.harness.systems.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""
@@ -76,7 +76,7 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
             profile.candidate_traits.prints_acts and len(_near_misses(output)) == 1
         )  # if all do, it may be "waiting to ACT"
         if (is_late or is_hopeless) and not monitor.acting():
-            raise _silence(output, profile, logs)
+            raise _silence(output, deployment.log_problems(), profile, logs)
     if not (monitor.acting() or is_refused(monitor)):
         raise _exits({host: deployment.output(host) for host in hosts}, monitor, logs)
     least_s, most_s = LINE_UP_S
@@ -109,7 +109,9 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
     return _error(problem, host, output[host], remedy, logs)
 
 
-def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -> NoAct:
+def _silence(
+    output: Mapping[str, Sequence[str]], log_problems: Mapping[str, str], profile: Profile, logs: str
+) -> NoAct:
     if profile.candidate_traits.prints_acts and (host := next(iter(_near_misses(output)), "")):
         remedy = (
             f"{_CONTRACT}\n  Nothing else may be on that line. Or describe your line with [patterns] act in a file."
@@ -117,16 +119,18 @@ def _silence(output: Mapping[str, Sequence[str]], profile: Profile, logs: str) -
         lines = list(filter(_resembles_act, output[host]))[-NEAR_MISSES:]
         return _error(f"no candidate acted: {host} prints lines that only resemble ACT", host, lines, remedy, logs)
     host = max(output, key=lambda name: len(output[name]))
+    problem = f"no candidate acted within {profile.candidate_traits.first_act_s:g} s"
     if profile.lease and profile.lease.probed:
         remedy = "The probe must exit with 0 on the host that acts."
+    elif unread := {name: why for name, why in log_problems.items() if name in output}:
+        problem += "".join(f"; on {line}" for line in by_hosts(unread).splitlines())
+        return _error(problem, host if output[host] else "", output[host], LOG_FILES_REMEDY, logs)
     elif profile.candidate_traits.prints_acts:
         remedy = f"{_CONTRACT}\n  It must flush each line. It finds the store's address in ONETHRONE_STORE."
     else:
         remedy = "[patterns] act must match a line that the leader prints again and again."
     remedy += " If it only needs more time, set boot_s in a system file."
-    return _error(
-        f"no candidate acted within {profile.candidate_traits.first_act_s:g} s", host, output[host], remedy, logs
-    )
+    return _error(problem, host, output[host], remedy, logs)
 
 
 def _error(problem: str, host: str, lines: Sequence[str], remedy: Text, logs: str) -> NoAct:

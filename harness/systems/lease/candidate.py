@@ -62,6 +62,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
     """How the candidate runs on its host."""
     directory = node.directory
     program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
+    check_log = ("python3", "-B", f"{directory}/commands_on_host.py", program[-1], commands_on_host.CHECK_LOG)
     modules = [Path(str(module.__file__)) for module in _PROGRAMS]
     return ServerSpec(
         identity=f"candidate {node.host}",
@@ -77,6 +78,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
         parser=partial(acts.CandidateLogParser, spec.patterns.get("error", ()), probed=bool(spec.probe)),
         files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: partial(_configuration, spec)},
         logs=(LOG,),
+        check_log=check_log if spec.log_files else (),
         user=spec.user,
         # Whether its clock can be skewed shows only once it runs (`clocks_on_host`).
         unsupported_faults={"cut-clients": _NO_CLIENTS},

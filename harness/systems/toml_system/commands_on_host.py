@@ -1,6 +1,7 @@
 """Runs the commands of a TOML system on a host.  Standard library only, Python 3.9.
 
     python3 commands_on_host.py commands.json
+    python3 commands_on_host.py commands.json --check-log       prints which of `log_files` cannot be read, and why
 
 The model.  The injector starts this program as the server, and appends its output to `server.log`.  The program runs
 the `start` command, and exits when that does.  It also runs short commands: `poll` repeatedly, and `ready` until
@@ -33,6 +34,7 @@ import os
 import pwd
 import resource
 import select
+import shlex
 import signal
 import subprocess
 import sys
@@ -64,6 +66,7 @@ QUOTED_MAX = 600
 WORKING_DIRECTORY = "data"
 INIT_OUTPUT = "init.out"
 """The file in each server's working directory that holds what `init` printed."""
+CHECK_LOG = "--check-log"
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
 
 
@@ -225,6 +228,22 @@ class Commands:
         lines = self.spawn(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL).stdout
         threading.Thread(target=_copy_lines, args=(lines,), daemon=True).start()
 
+    def log_file_problem(self, name: str) -> str:
+        """Why nothing can be read from one of `log_files`; "" if it can."""
+        import difflib  # not at each start of a server
+
+        path = os.path.join(self.folder, name)
+        if os.path.isdir(path):
+            return f"{name} of log_files is a folder"
+        if os.path.exists(path):
+            denied = self.output(f"test -r {shlex.quote(path)}", POLL_DEADLINE_S)[0] == 1
+            return f"{name} of log_files cannot be read by the user {self.config['user']}" if denied else ""
+        folder, missing = os.path.split(name)
+        others = next(os.walk(os.path.dirname(path)), ("", [], []))[2]
+        close = difflib.get_close_matches(missing, others, 1, cutoff=0.75)
+        guess = f" (did you mean {os.path.join(folder, close[0])}?)" if close else ""
+        return f"{name} of log_files does not exist{guess}"
+
     def poll_forever(self) -> None:
         while True:
             started = time.monotonic()
@@ -351,6 +370,9 @@ def main(config_path: str, *wrappers: str) -> int:
     except KeyError as error:
         print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
         return 1
+    if wrappers == (CHECK_LOG,):
+        print("; ".join(filter(None, map(commands.log_file_problem, commands.config["log_files"]))))
+        return 0
     restarts = os.path.exists(commands.pid_file)
     if not restarts or os.environ.get("ONETHRONE_DATA_CHANGED"):
         commands.create_files()

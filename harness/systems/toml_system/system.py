@@ -197,6 +197,7 @@ class TomlSystem:
             },
             programs=programs.needed(file.programs.values(), "" if self._attached else file.start, file.user),
             logs=(LOG, commands_on_host.CLIENTS_LOG) if file.clients else (LOG,),
+            check_log=(*argv, commands_on_host.CHECK_LOG) if file.log_files and not self._attached else (),
             data_dir=data_dir and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir)),
             user=file.user,
             unsupported_faults=self._unsupported_faults(),

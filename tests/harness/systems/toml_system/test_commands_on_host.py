@@ -54,6 +54,19 @@ def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
         server.wait(lambda: subprocess.run(state, capture_output=True, check=False).stdout.strip()[:1] in (b"", b"Z"))
 
 
+def test_log_files_that_cannot_be_read_are_named(python: str) -> None:
+    start = "touch server.log good secret; chmod 0 secret; mkdir logs"
+    with running(python, start, log_files=["sever.log", "good", "secret", "logs", "nowhere/x"]) as server:
+        assert server.process.wait(30) == 0
+        argv = [python, "commands_on_host.py", "commands.json", commands_on_host.CHECK_LOG]
+        assert subprocess.check_output(argv, cwd=server.folder, text=True, timeout=60).strip().split("; ") == [
+            "sever.log of log_files does not exist (did you mean server.log?)",
+            f"secret of log_files cannot be read by the user {USER}",
+            "logs of log_files is a folder",
+            "nowhere/x of log_files does not exist",
+        ]
+
+
 def test_a_signal_to_the_group_ends_the_server_in_its_own_way(python: str) -> None:
     with running(python, "trap 'echo bye; exit 3' TERM; echo trapped; while :; do sleep 0.1; done") as server:
         server.wait(server.events)
