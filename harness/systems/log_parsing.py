@@ -29,7 +29,7 @@ SIGNATURE_CHARS = 100
 """Number of characters to which `signature_of` cuts a message."""
 LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
-LOG_FILES_REMEDY = "Check log_files: its paths are relative to where `start` runs. If a file comes late, raise boot_s."
+LOG_FILES_REMEDY = "Check log_files, whose paths are relative to where `start` runs. Or the start needs more time."
 
 _NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
 _UUID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORECASE)

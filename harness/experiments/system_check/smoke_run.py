@@ -92,7 +92,7 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
 
 def began(ops: Sequence[Op]) -> bool:
     """Whether the cluster started, so that the schedule could begin."""
-    return any(op.f == "phase" for op in ops)
+    return any(op.f == "phase" and op.value["phase"] != "end" for op in ops)
 
 
 # ---- clients ---------------------------------------------------------------------------------------------------------
