@@ -25,7 +25,7 @@ Checking the promises
     dispatch         feeds each op to the promises that need it
     excuses          CPU starvation, and how it stops the clock of a time bound
     time_account     whether verified faults explain the time without a leader
-    cross_check      checks suspected liveness violations against status requests and writes
+    cross_check      checks suspected liveness violations against status requests, writes and followers
 
 Building the verdict
     results          violations, reasons and the result of a promise

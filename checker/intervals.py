@@ -158,6 +158,14 @@ def joined(overlaps: list[Overlap]) -> list[Overlap]:
     return parts
 
 
+def followed_times(followers: Iterable[list[RoleInterval]], lead: RoleInterval) -> list[Overlap]:
+    """Returns the parts of `lead` in which every one of these servers, given by its intervals, may have followed it."""
+    common: list[Overlap] = [(lead.since, lead.since_op, lead.until, lead.until_op)]
+    for intervals in followers:
+        common = _intersect(common, _following([interval for interval in intervals if not interval.leads], lead))
+    return common
+
+
 def _following(intervals: list[RoleInterval], lead: RoleInterval) -> list[Overlap]:
     """Returns the sorted, disjoint times in which a server with these intervals may have followed `lead`."""
     overlaps: list[Overlap] = []

@@ -180,6 +180,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
     standing_leader: bool = True
     """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
+    stated_strict_epochs: bool | None = msgspec.field(default=None, name="strict_epochs")
+    """Use `strict_epochs`."""
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
@@ -205,6 +207,11 @@ class RunOp(msgspec.Struct, dict=True):
     def words(self) -> Vocabulary:
         """The system's own words.  A system that states none, and has no ticks, is taken for Raft."""
         return self.vocabulary or (ZAB if self.settings.tick_ms or not self.system else RAFT)
+
+    @property
+    def strict_epochs(self) -> bool:
+        """Whether the system claims that no leader ever resumes its epoch.  ZAB does, unless the run says otherwise."""
+        return self.words.zab if self.stated_strict_epochs is None else self.stated_strict_epochs
 
     @property
     def boot_ns(self) -> int:
@@ -343,6 +350,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     assumed: bool | None = None
     epoch_inferred: bool | None = None
     """The leader did not name its epoch.  `epoch`, if there is one, comes from an earlier report."""
+    seen_epoch: Count | None = None
+    """A later epoch than `epoch`, which the same process has been in."""
     restarts_epochs: bool | None = msgspec.field(default=None, name="recounted")
     """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
 
@@ -522,5 +531,5 @@ SORTED_TYPES: tuple[type, ...] = (
 CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)
 """The value types of the ops that only candidates report.  They are sorted too, and change no cluster state."""
 
-UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status", "ready", "symptom"})
+UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom"})
 """The `f` of host ops that change no state, and so are not sorted."""

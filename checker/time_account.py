@@ -150,6 +150,8 @@ class TimeAccount:
         """The start of the election that is in progress, if they are recorded."""
         self.stretches: list[WaitingStretch] = []
         """The finished stretches that were longer than the bound."""
+        self.boots: dict[str, list[tuple[int, int]]] = {}
+        """By host, the times in ns in which its boot was timed; only in a run that is cross-checked."""
         self.slow_boots: dict[str, int] = {}
         """The longest boot, in ns, of each server that exceeded the bound for it."""
         self._bound_ns = bound_ns
@@ -352,6 +354,8 @@ class TimeAccount:
 
     def _stop_boot_clock(self, host: str, now: int) -> None:
         boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host]
+        if self.cluster.run.complete_reports is False:
+            self.boots.setdefault(host, []).append((self._boot_since[host], now))
         if boot_ns > self.cluster.run.boot_ns:
             self.slow_boots[host] = max(boot_ns, self.slow_boots.get(host, 0))
 

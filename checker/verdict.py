@@ -204,7 +204,8 @@ def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
         for name, group in dispatcher.by_group.items()
     }
     if any(suspects.values()):
-        cross_check(ops, suspects, dispatcher.written_group)
+        clusters = {name: group.cluster for name, group in dispatcher.by_group.items()}
+        cross_check(ops, suspects, dispatcher.written_group, clusters)
 
 
 def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[Reason]:

@@ -53,7 +53,7 @@ from collections import deque
 from typing import Any, Final, NamedTuple
 
 from onethrone.checker.cluster_state import ClusterState, ServerStates
-from onethrone.checker.cross_check import SuspectedViolation
+from onethrone.checker.cross_check import Naming, SuspectedViolation, find_namings
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, joined, may_follow
@@ -139,6 +139,8 @@ class LeaderlessPeriod(SuspectedViolation):
         """How many members led when the bound expired."""
         self.intervals: dict[str, list[RoleInterval]] = {}
         """The reported roles of each member; only in a run that is cross-checked."""
+        self.boots: dict[str, list[tuple[int, int]]] = {}
+        """`TimeAccount.boots`, in such a run."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
         """Whether the server claims a role, leader or epoch that none of its reports allows at that time."""
@@ -158,6 +160,10 @@ class LeaderlessPeriod(SuspectedViolation):
         ]
         own = self._intervals(server, invoked, acknowledged)
         return not any(may_follow(interval.leader_ref, lead.leader_ref) for interval in own for lead in leaders)
+
+    def namings(self, cluster: ClusterState) -> list[Naming]:
+        """Returns the reports of members that name a leader whom all others may follow."""
+        return find_namings(self, self.intervals, self.boots, cluster.run)
 
     def _intervals(self, host: str, since: int, until: int) -> list[RoleInterval]:
         return [interval for interval in self.intervals[host] if interval.since <= until and interval.until >= since]
@@ -403,6 +409,7 @@ class Convergence:
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
             suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in members}
+            suspect.boots = self.account.boots
         self.suspects.append(suspect)
 
     def _snapshot(self, window: Window) -> tuple[ServerStates, list[dict[str, Any]]]:

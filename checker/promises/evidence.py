@@ -13,6 +13,7 @@ synchronization.  While a server leads, its reports carry `evidence`:
 
 *   A leadership (`checker.promises.leadership`) may show its evidence in any of its reports, and in pieces: the sids of
     each kind count together.  So it is judged when the leadership is over.
+*   A leader that resumes its epoch need not show again what it has shown in it, except under `RunOp.strict_epochs`.
 *   Too little of what is due, or none of it, is a violation.  Votes are judged of a server that was never established
     too, if it showed any: nobody leads who was not elected.
 *   A server leads because it was elected, so votes that it names once it is established count only where it had shown
@@ -25,7 +26,8 @@ synchronization.  While a server leads, its reports carry `evidence`:
 *   The same goes for a leader that had shown nothing of a kind yet, if it is killed within a second, or paused within a
     second and then killed.
 
-Only reports of one server are compared, in that server's own order.  Memory: one leadership a host.
+Only reports of one server are compared, in that server's own order.  Memory: one leadership a host, and one
+entry an epoch.
 """
 
 from __future__ import annotations
@@ -81,6 +83,8 @@ class Evidence:
         self.cluster = cluster
         self.violations = Violations(PROMISE.name)
         self.leaderships = Leaderships(_EvidencedLeadership)
+        self._proven: dict[tuple[Process, int], set[str]] = {}
+        """By host and epoch, the kinds of which it has shown a quorum; empty if no leader may resume its epoch."""
         self.judged = 0
         self.unfinished: list[Reason] = []
         """Evidence that a leader had no time to show."""
@@ -132,6 +136,9 @@ class Evidence:
         """Judges a leadership that the op `ended` ended, or (None) that lasts when the history ends."""
         required_since, partial = leadership.required_since, leadership.partial
         self.judged += bool(required_since)
+        if leadership.epoch is not None and not self.cluster.run.strict_epochs:
+            leadership.proven |= self._proven.get((host, leadership.epoch), set())
+            self._proven[host, leadership.epoch] = leadership.proven
         due = list(required_since) if required_since or ended is None or "votes" not in partial else ["votes"]
         lacking = [kind for kind in due if kind not in leadership.proven]
         if not lacking:

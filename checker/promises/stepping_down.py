@@ -29,7 +29,7 @@ Memory: one entry a host, and the losses that seem longer than the bound.
 from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.cross_check import SuspectedViolation
+from onethrone.checker.cross_check import Naming, SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
@@ -71,7 +71,7 @@ class QuorumLoss(SuspectedViolation):
         """Whether the server replied that it no longer leads."""
         return bool(answer.value["role"] != "LEADING")
 
-    def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
+    def contradict(self, witness: Op | Naming, since: int, until: int, bound_ns: int) -> None:
         """A leader that has stepped down cannot come back without a quorum, so nothing after the witness counts."""
         self.witness = self.witness or witness
         self.contradictions = [min([*self.contradictions, Excuse(since, self.until, True)])]

@@ -3,14 +3,15 @@
 The rule (docs/judging.md, "unique-leader"; Leadership2 in ZooKeeper's TLA+ specification, Election Safety in Raft).  An
 epoch belongs to the first server that is established in it.  Another server that is established in it breaks the
 promise, at whatever time: two leaders of one epoch need not meet to give two transactions the same zxid.  The same
-server breaks it too, if it is established in the epoch a second time after it had stopped leading: it would number its
-transactions from the start again.
+server may stop leading and *resume* its epoch, unless it has restarted or has seen a later epoch in between.  Under
+`RunOp.strict_epochs` it may never: a ZooKeeper server would number its transactions from the start again.
 
 A server that merely won a vote is elected, not established; two servers elected in one round break nothing.  A leader
 that does not say whether it is established is assumed to be unchanged.
 
 An epoch that is only inferred (`epoch_inferred`) may be out of date, so it never convicts.  Unless the leader goes on
-to name its epoch, the promise is unknown if another server led that epoch too, or if none could be inferred.
+to name its epoch, the promise is unknown if another server led that epoch too, or if none could be inferred.  Only
+a first leader needs no epoch, since it may be *appointed*.  It is inferred to lead any epoch that its followers name.
 
 If the faults are not known, as in an import, only two different servers convict: logs may repeat themselves.  A leader
 that is marked `restarts_epochs` starts the count of epochs again, as after a cluster was rebuilt.
@@ -23,7 +24,7 @@ from __future__ import annotations
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
+from onethrone.checker.promises.interface import ALL_STATES, LEADER_STATES, Promise, Violations, ViolationType
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import Started, State, Stopped
 from onethrone.checker.wording import PromiseSummary
@@ -40,12 +41,22 @@ class UniqueLeader:
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
+        self._strict = cluster.run.strict_epochs
+        self._may_appoint = cluster.run.complete_reports is False and cluster.run.faults_known
+        if self._may_appoint or not self._strict:
+            self.state_filter = ALL_STATES
         self.violations = Violations(PROMISE.name)
         self.owners: dict[int, tuple[Process, int]] = {}
         """epoch -> the host that it belongs to, and the op that established it."""
         self.leads: dict[Process, int] = {}
         """host -> the epoch in which it is established at present."""
         self.established = 0
+        self._resumable: dict[Process, int] = {}
+        """host -> the epoch that it led last, for as long as it may resume that."""
+        self._left_by: dict[Process, Op] = {}
+        """host -> the last report that ended such a time."""
+        self._appointed: Op | None = None
+        """The report of a first leader without an epoch, until some leader has one."""
         self._inferring: dict[Process, Op] = {}
         """host -> the first report of its present leadership, while the epoch of that is only inferred."""
         self._inferred: dict[int, dict[Process, int]] = {}
@@ -59,6 +70,11 @@ class UniqueLeader:
     def feed(self, op: Op) -> None:
         """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
+        if host in self._resumable and (type(value) is not State or _highest_epoch(value) > self._resumable[host]):
+            del self._resumable[host]
+            self._left_by[host] = op
+        if self._may_appoint and type(value) is State:
+            self._note_appointment(op, value)
         if type(value) is State and value.restarts_epochs and value.established and not self.cluster.run.faults_known:
             self._restart_epochs(op)
         if self._inferring or (type(value) is State and value.epoch_inferred):
@@ -73,6 +89,15 @@ class UniqueLeader:
             self.leads[host] = value.epoch
             self._establish(op, host, value.epoch)
 
+    def _note_appointment(self, op: Op, state: State) -> None:
+        first = self._appointed
+        if state.established and state.epoch is not None:
+            self._may_appoint, self._appointed = False, None
+        elif state.established:
+            self._appointed = first or op
+        elif first is not None and state.epoch is not None and state.leader == self.cluster.run.sid(str(first.process)):
+            self._inferred.setdefault(state.epoch, {}).setdefault(first.process, first.index)
+
     def _follow_inference(self, op: Op) -> None:
         value, host = op.value, op.process
         leads, first = type(value) is State and value.role == "LEADING", self._inferring.get(host)
@@ -81,7 +106,8 @@ class UniqueLeader:
         elif leads and value.established and (first is None or first.value.epoch != value.epoch):
             if first is not None and first.value.epoch is not None:
                 self._end_inference(first, op.time)
-            self._inferring[host] = op
+            if self._appointed is None or self._appointed.process != host:
+                self._inferring[host] = op
         elif not leads and first is not None:
             self._end_inference(self._inferring.pop(host), op.time)
 
@@ -112,7 +138,10 @@ class UniqueLeader:
     def _establish(self, op: Op, host: Process, epoch: int) -> None:
         self.established += 1
         first = self.owners.setdefault(epoch, (host, op.index))
-        if first[1] == op.index or (first[0] == host and not self.cluster.run.faults_known):
+        resumes = self._resumable.get(host) == epoch
+        if not self._strict:
+            self._resumable[host] = epoch
+        if first[1] == op.index or (resumes if self.cluster.run.faults_known else first[0] == host):
             return
         words = self.cluster.run.words
         if first[0] != host:
@@ -120,12 +149,21 @@ class UniqueLeader:
             message = f"{words.epoch} {epoch} has two established {words.leaders}: {leaders}"
         else:
             message = (
-                f"{host} was established in {words.epoch} {epoch} twice: at op {first[1]}, and again at op {op.index}"
+                f"{host} was established in {words.epoch} {epoch} twice: at op {first[1]}, and again at op {op.index}, "
+                f"{self._why_not_again(host)}"
             )
         kind, servers = TWO_LEADERS if first[0] != host else EPOCH_REUSED, [str(first[0]), str(host)]
         self.violations.add(
             kind, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
         )
+
+    def _why_not_again(self, host: Process) -> str:
+        report, words = self._left_by.get(host), self.cluster.run.words
+        if report is None:
+            return f'although the system claims that no {words.leader} resumes one (unique-leader = "strict")'
+        if type(report.value) is State:
+            return f"after it had seen {words.epoch} {_highest_epoch(report.value)} (op {report.index})"
+        return f"after a restart (op {report.index})"
 
     def _restart_epochs(self, op: Op) -> None:
         if len(self._restarts) < VIOLATIONS_MAX:
@@ -145,6 +183,11 @@ class UniqueLeader:
         doubts = self._doubts() + self._restarts
         epochs = self._earlier_epochs + len(self.owners.keys() | self._inferred.keys())
         return self.violations.result({"epochs": epochs, "established": self.established}, doubts)
+
+
+def _highest_epoch(state: State) -> int:
+    granted = 0 if state.granted is None else state.granted.epoch
+    return max(state.epoch or 0, state.accepted_epoch or 0, state.current_epoch or 0, state.seen_epoch or 0, granted)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

@@ -33,6 +33,7 @@ from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
+from onethrone.harness.runs.unmatched import UnmatchedLines, has_matched
 from onethrone.harness.systems.interface import (
     ServerSpec,
 )
@@ -122,6 +123,7 @@ class Intake:
         self._new_ops: dict[str, list[int | None]] = {host: [] for host in injectors}
         """The indexes of the ops that were recorded since the host's present line began."""
         self._order = {host: ReportOrder() for host in injectors}
+        self._unmatched = UnmatchedLines({host: servers[host].identity for host in injectors}, self._record_unmatched)
 
     def fail(self, host: str, problem: str) -> None:
         """Log a problem that makes the run incomplete."""
@@ -139,6 +141,7 @@ class Intake:
                 LOG.warning("%s: its events could not be counted: %s", host, error)
                 sent = None
             counts[host] = {"sent": sent, "received": self.received(host)}
+            self._unmatched.on_stop(host, time.monotonic_ns())
         return counts
 
     def received(self, host: str) -> int:
@@ -180,16 +183,24 @@ class Intake:
     def _record_line(self, host: str, line: str) -> str:
         """Returns why a part of the line could not be recorded; "" if all of it was."""
         try:
+            reports = list(self.parsers[host].parse(line))
             ops = [
                 self._candidate_op(host, report) if isinstance(report, CandidateReport) else self._to_op(host, report)
-                for report in self.parsers[host].parse(line)
+                for report in reports
             ]
             shift_ns = self._injectors[host].boot_clock.shift_ns
         except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
             return f"the parser of {system}'s log failed: {describe_unexpected(error)}"
+        if self._run.complete_reports is False and self._run.groups is None:
+            self._unmatched.feed(
+                host, "" if has_matched(self.parsers[host], line) else line, reports, time.monotonic_ns()
+            )
         reasons = (op if isinstance(op, str) else self._record(host, *op[:2], op[2].later(shift_ns)) for op in ops)
         return "; ".join(filter(None, reasons))
+
+    def _record_unmatched(self, host: str, line: str, named_ns: int) -> None:
+        self._monitor.report(host, "unmatched", {"line": _truncate(line)}, controller_ns=named_ns)
 
     def _to_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str:
         """The `f`, value and time of the op that a report becomes; or why it becomes none.
@@ -260,6 +271,7 @@ class Intake:
         host_ns = event["host_time"]
         if name == "stopped":
             self._order[host].on_stop(host_ns)
+            self._unmatched.on_stop(host, time.monotonic_ns())
         elif name == "repaired":
             why = "exited" if event["why"] == "exited" else "did not rejoin"
             self._monitor.log(f"{host} {why} with the data that {event['fault']} left; it gets its good data back")

@@ -233,6 +233,7 @@ class Features:
             `failover` uses them, because it needs a fault to affect every write.
         standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
             without a leader is then not measured, unless a claim bounds it.
+        strict_epochs: Whether it claims that a leader that has stepped down never resumes its epoch, as ZooKeeper does.
         protocol: The name of its wire protocol.  Systems with the same protocol, ports and settings can share an
             ensemble.  Empty if it can only be tested alone.
         bugs: The names of the bugs that can be planted.
@@ -245,6 +246,7 @@ class Features:
     groups_prepared: bool = False
     one_group: Mapping[str, Any] = field(default_factory=dict)
     standing_leader: bool = True
+    strict_epochs: bool = False
     protocol: str = ""
     bugs: Collection[str] = ()
     simulated: bool = False

@@ -75,7 +75,9 @@ class Onethrone:
             self._settings.bounds(),
             Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s),
             words=ZAB,
-            features=Features(observers=True, groups=True, protocol=PROTOCOL, bugs=_BUGS, simulated=True),
+            features=Features(
+                observers=True, groups=True, strict_epochs=True, protocol=PROTOCOL, bugs=_BUGS, simulated=True
+            ),
             settings=self._settings.timing,
             ports=self._settings.ports,
             clients=self._settings.clients,

@@ -17,6 +17,8 @@ class RandomOutages(RandomRun):
                 value["bounds"] = value.get("bounds", {}) | {name: rng.choice(choices)}
         if self.chance["witness"] and rng.random() < 0.8:
             value["complete_reports"] = False
+        if self.chance["same-epoch"] and self.offset["n1"] % 2:
+            value["strict_epochs"] = False
         if rng.random() < 0.03:
             value["unjudged"] = ["convergence"]
         return value
@@ -53,7 +55,7 @@ class RandomOutages(RandomRun):
     def linger(self, most_s: float) -> None:
         interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot, self.fall]
         interludes = self.rng.sample(interludes, self.rng.choice((1, 1, 2, 3)))
-        interludes += [self.status, self.status, self.create] * bool(self.chance["witness"])
+        interludes += [self.status, self.status, self.create, self.name_leader] * bool(self.chance["witness"])
         for _ in range(self.rng.randrange(8 if self.chance["witness"] else 6)):
             self.wait(most_s)
             self.rng.choice(interludes)()
@@ -125,6 +127,13 @@ class RandomOutages(RandomRun):
         self.restart(hosts, self.rng.choice((0.1, 1, 4, 30)))
         for host in hosts:
             self.look(host)
+
+    def name_leader(self) -> None:
+        """Most servers follow one that reports nothing of it."""
+        leader, epoch = self.rng.choice(self.voters), self.rng.choice((None, self.epoch, self.epoch + 1))
+        for host in self.voters:
+            if host != leader and host not in self.down and self.rng.random() < 0.9:
+                self.state(host, "FOLLOWING", "broadcast", leader=self.sid(leader), epoch=epoch)
 
     def status(self) -> None:
         rng = self.rng

@@ -6,6 +6,7 @@ provide what the checker needs to judge it.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 
 from onethrone.checker import catalog
@@ -19,6 +20,8 @@ from onethrone.harness.systems.toml_system.tables import SystemFile
 
 UNCLAIMED_ROUNDS = 3
 """The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
+_WORDS = {"unique-leader": ("always", "strict")}
+"""The promises that can be claimed with another word than "always"."""
 
 
 def claims_of(file: SystemFile) -> tuple[PromiseClaim, ...]:
@@ -46,6 +49,11 @@ def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
     return PromiseClaim(promise, "within", bound_s, formula)
 
 
+def has_strict_epochs(file: SystemFile) -> bool:
+    """Whether the file claims that a leader never resumes its epoch."""
+    return bool(file.claims.get("unique-leader") == "strict")
+
+
 def problems(file: SystemFile) -> Iterator[Problem]:
     """What is wrong with the claims."""
     claimable = _claimable()
@@ -57,8 +65,8 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             yield Problem("claims", name, f"there is no such promise{toml.did_you_mean(name, claimable)}")
         elif claimable[name].bound and not 0 < (file.bound_s(name) or 0) <= 86_400:
             yield Problem("claims", name, f'needs the longest time that it may take, as in "10s", not {claim!r}')
-        elif not claimable[name].bound and claim != "always":
-            yield Problem("claims", name, f'needs "always", not {claim!r}')
+        elif not claimable[name].bound and claim not in (words := _WORDS.get(name, ("always",))):
+            yield Problem("claims", name, f"needs {' or '.join(map(json.dumps, words))}, not {claim!r}")
     for name, promise in claimable.items():
         if name in file.claims:
             yield from (Problem("claims", name, why) for why in _unmet_needs(file, promise))

@@ -175,6 +175,10 @@ class PatternLogParser:
         except (*JSON_ERRORS, KeyError):
             yield UnreadableLine(line[:LINE_MAX], "the server's own output is mixed into it")
 
+    def has_matched(self, line: str) -> bool:
+        """Whether a pattern matched the latest line, or that is one of our own."""
+        return bool(self.updates) or PREFIX in line
+
     def read_answer(self, text: str) -> Update:
         """What the answer to a poll says.  Raises ValueError if its epoch is not a whole number."""
         return Update.of(self.poll.match_answer(text), self._resolve, from_poll=True)

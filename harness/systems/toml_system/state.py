@@ -15,6 +15,8 @@ The rules:
 6.  The log may lag behind the polls.  So with polls, a return to an epoch that the process has led is inferred too, and
     a vote is dropped if the other source has shown one in a later epoch.
 7.  If an answer showed the role and the next shows none, the state is `assumed`.  It then accuses nobody.
+8.  A line may quote an epoch that is over.  It ends no role that was taken in a later epoch, and makes no leader.
+    Only `leads` and `votes` always count: with an old epoch they are evidence against the server.
 
 Example: the log drops the line in which a leader steps down.
 
@@ -187,12 +189,22 @@ class ServerState:
         before = self._state
         self._log_epoch = max(self._log_epoch, update.highest_epoch)
         self._add_vote(update)
+        if self._is_stale(update):
+            return
         self._apply(replace(update, epoch=None) if update.interrupted else update, update.highest_epoch)
         if self._state is None and self._fresh and update.highest_epoch >= 0:
             self._set(_LOOKING)
         if self._state != before or update.role not in (None, "steps_down"):
             self._polled = self.assumed = False
         self._log_is_newer |= self._state != before
+
+    def _is_stale(self, line: Update) -> bool:
+        """Rule 8."""
+        state = self._state
+        if line.role in (None, "leads") or line.epoch is None or line.interrupted or line.highest_epoch >= self._epoch:
+            return False
+        has_later_role = state is not None and state.leader is not None and line.epoch < (state.epoch or 0)
+        return has_later_role or self._claims_lead(line)
 
     def apply_answer(self, update: Update) -> None:
         """Apply what a poll says.  One that failed is an update that sets nothing."""
@@ -250,7 +262,10 @@ class ServerState:
         epoch, state = update.epoch, self._state
         if epoch is not None and confirmed:
             returns = self._visibility.polled_roles and epoch in self._led_epochs
-            self._set(self._leading(epoch, inferred=returns))
+            report = self._leading(epoch, inferred=returns)
+            if not returns and epoch in self._led_epochs and epoch < self._log_epoch:
+                report = replace(report, extra={"seen_epoch": self._log_epoch})
+            self._set(report)
         elif state is not None and state.role == "LEADING" and self._continues(state, update):
             return
         elif not self._visibility.epochs:
@@ -287,7 +302,7 @@ class ServerState:
         if state.role == "FOLLOWING" and state.leader is not None:
             self._spent_epoch = max(self._spent_epoch, self._epoch)
         if state.established is not None:  # one that may lead continues, as it does for the checkers
-            epoch = state.epoch if state.established and not state.extra else None
+            epoch = state.epoch if state.established and state.extra != _INFERRED else None
             if self._leads_epoch is not None and self._leads_epoch != epoch:
                 self._led_epochs.append(self._leads_epoch)
             self._leads_epoch = epoch

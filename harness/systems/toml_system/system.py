@@ -163,7 +163,7 @@ class TomlSystem:
             client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             clients=self._clients(),
-            features=Features(standing_leader=file.standing_leader),
+            features=Features(standing_leader=file.standing_leader, strict_epochs=claims.has_strict_epochs(file)),
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 

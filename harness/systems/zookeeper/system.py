@@ -109,7 +109,7 @@ class ZooKeeper:
                 run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
             ),
             words=ZAB,
-            features=Features(observers=True, groups=True, protocol=PROTOCOL),
+            features=Features(observers=True, groups=True, strict_epochs=True, protocol=PROTOCOL),
             settings=self._settings.timing | self._version | self._options,
             ports=self._settings.ports,
             clients=self._settings.clients,

@@ -235,7 +235,46 @@ def signs_of_a_leader(case: Case, hosts: Hosts, time: Interval) -> list[Interval
     return [
         *((earliest(op), latest(op)) for op in answers if not is_reported(case, op)),
         *(when for server, when in writes(case, hosts, time) if not had_a_leader(case, server, hosts, when)),
+        *(when for host in hosts for when in named_leaders(case, host, hosts, time)),
     ]
+
+
+def named_leaders(case: Case, follower: str, members: Hosts, time: Interval) -> Iterator[Interval]:
+    """The times in which a member names a leader that the others may follow, and that has said nothing against it."""
+    hosts = {sid: host for host, sid in case.ensemble.sids.items()}
+    for state, begin, end in intervals_of(case, follower):
+        leader = hosts.get(state.get("leader", -1), follower)
+        if leader == follower or not follows(state, state, state["leader"]):
+            continue
+        times = [(max(begin, time[0]), min(end, time[1], objection(case, leader, state.get("epoch"), begin)))]
+        needed = [
+            [(a, b) for other, a, b in intervals_of(case, host) if follows(other, state, state["leader"])]
+            for host in members - {follower, leader}
+        ]
+        if leader not in members:
+            timed = case.group is None or leader in case.ensemble.voters
+            needed.append([part for boot in Account(case).boots(leader) for part in boot if timed])
+        for allowed in needed:
+            times = [(max(a, c), min(b, d)) for a, b in times for c, d in allowed]
+        yield from ((a, b) for a, b in times if a < b)
+
+
+def objection(case: Case, leader: str, epoch: int | None, named: float) -> float:
+    """From when on a server's own reports deny that it leads this epoch, as a follower began to say at `named`."""
+    reports = sorted(case.reports[leader], key=lambda op: op["index"])
+    states: list[Value] = [op["value"] if op["f"] == "state" else {} for op in reports]
+    times = [FOREVER]
+    for op, before, state in zip(reports, [{}, *states], states, strict=False):
+        stepped_down = before.get("role") == "LEADING" != state.get("role")
+        if None not in (epoch, before.get("epoch")) and stepped_down:
+            denies = before["epoch"] == epoch
+        else:
+            denies = stepped_down and latest(op) >= named
+        denies |= op["f"] == "stopped" and latest(op) >= named
+        denies |= epoch is not None and (state.get("epoch") or 0) > epoch
+        if denies or earliest(op) > named + case.detection:
+            times.append(latest(op))
+    return min(times)
 
 
 def signs_of_stepping_down(case: Case, hosts: Hosts, time: Interval) -> list[Interval]:

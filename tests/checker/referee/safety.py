@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import groupby, pairwise
+from itertools import groupby, pairwise, product, takewhile
 
 from tests.checker.referee.case import NOT_JUDGED, NOT_TESTED, Case
 from tests.checker.referee.cluster import (
@@ -19,17 +19,53 @@ from tests.checker.referee.cluster import (
 )
 
 
+def is_strict(case: Case) -> bool:
+    """Whether no leader may resume its epoch.  A run that does not say has ZooKeeper's rule if it has its words."""
+    run = case.value
+    like_zookeeper = bool(run["settings"].get("tick_ms") or not run.get("system"))
+    if run.get("vocabulary") is not None:
+        like_zookeeper = run["vocabulary"].get("looking", "LOOKING") == "LOOKING"
+    return like_zookeeper if run.get("strict_epochs") is None else bool(run["strict_epochs"])
+
+
+def resumes(reports: list[Value]) -> bool:
+    """Whether the reports from one claim of a host to its next have one process, and no later epoch."""
+    epoch, fields = reports[0]["value"]["epoch"], ("epoch", "accepted_epoch", "current_epoch", "seen_epoch")
+    seen = [number for op in reports[1:] for number in (*map(fields_of(op).get, fields), granted(op).get("epoch"))]
+    one_process = all(op["f"] == "state" for op in reports)
+    return one_process and reports[-1]["value"]["epoch"] == epoch and all((number or 0) <= epoch for number in seen)
+
+
+def appointment(case: Case) -> tuple[list[Value], set[int]]:
+    """The claims without an epoch of a first leader, before any claim with one; and the epochs named for it."""
+    if case.value.get("complete_reports") is not False or case.value.get("faults_known") is False:
+        return [], set()
+    states = (op for op in case.sorted if op["f"] == "state")
+    early = list(takewhile(lambda op: not is_established(op["value"]) or op["value"].get("epoch") is None, states))
+    claims = [op for op in early if is_established(op["value"])]
+    if not claims:
+        return [], set()
+    host = claims[0]["process"]
+    named = (op["value"] for op in early[early.index(claims[0]) :] if op["value"].get("epoch") is not None)
+    followed = {state["epoch"] for state in named if state.get("leader") == case.ensemble.sids[host]}
+    return [op for op in claims if op["process"] == host], followed
+
+
 def unique_leader(case: Case) -> str:
     taken: dict[int, list[Value]] = {}
     for reports in case.reports.values():
         before = None  # the epoch in which the previous report was an established leader
-        for op in reports:
+        claims: list[int] = []
+        for n, op in enumerate(reports):
             leading = op["f"] == "state" and is_established(op["value"])
             epoch = named_epoch(op["value"]) if leading else None
             if op["f"] == "state" and may_be_established(op["value"]) and op["value"].get("epoch") in (None, before):
                 continue
             if epoch is not None and epoch != before:
-                taken.setdefault(epoch, []).append(op)
+                resumed = bool(claims) and not is_strict(case) and resumes(reports[claims[-1] : n + 1])
+                claims.append(n)
+                if not resumed:
+                    taken.setdefault(epoch, []).append(op)
             before = epoch
     in_order = [sorted(ops, key=case.sorted.index) for ops in taken.values() if len(ops) > 1]
     return case.of_order(
@@ -57,12 +93,17 @@ def unique_leader_without_faults(case: Case) -> str:
 def inferred_in_doubt(case: Case, taken: dict[int, list[Value]]) -> bool:
     """Whether an inferred epoch is another host's too, or a leader of over 2 s has none."""
     hosts = {epoch: {op["process"] for op in ops} for epoch, ops in taken.items()}
+    appointed, followed = appointment(case)
+    for epoch in followed:
+        hosts.setdefault(epoch, set()).add(appointed[0]["process"])
+        if len(hosts[epoch]) > 1:
+            return True
     for host, reports in case.reports.items():
         runs = [
             list(ops) for _, ops in groupby(reports, lambda op: op["f"] == "state" and op["value"]["role"] == "LEADING")
         ]
         for ops, after in zip(runs, [*runs[1:], [max(case.sorted, key=lambda op: op["time"])]], strict=False):
-            claims = [op for op in ops if op["f"] == "state" and is_established(op["value"])]
+            claims = [op for op in ops if op["f"] == "state" and is_established(op["value"]) and op not in appointed]
             steps = [
                 next(same)
                 for _, same in groupby(claims, lambda op: (op["value"].get("epoch"), op["value"].get("epoch_inferred")))
@@ -232,11 +273,17 @@ def evidence(case: Case) -> str:
     proofs = []
     ever = doubtful = False
     for host, reports in case.reports.items():
+        proven: set[tuple[int, str]] = set()  # the epochs and kinds of earlier leaderships
         for leadership in leaderships(reports):
             established = [op for op in leadership if is_established(op["value"])]
             ever |= bool(established)
             never = []
-            for kind, showing in lacks_evidence(case, host, leadership).items():
+            epochs = {op["value"].get("epoch") for op in leadership} - {None}
+            lacking, quorums = lacks_evidence(case, host, leadership)
+            proven |= set() if is_strict(case) else set(product(epochs, quorums))
+            for kind, showing in lacking.items():
+                if any((epoch, kind) in proven for epoch in epochs):
+                    continue
                 ending = next((op for before, op in pairwise(reports) if before is leadership[-1]), None)
                 if ending is None:
                     excused = not established or latest(due_since(kind, established)) > shown_until(case)
@@ -279,8 +326,8 @@ def shown_until(case: Case) -> float:
     return case.known_until() if case.end is None else max(op["time"] for op in case.sorted) - 10**9
 
 
-def lacks_evidence(case: Case, host: str, reports: list[Value]) -> dict[str, list[Value]]:
-    """The kinds of evidence that a leadership must show and did not, with the reports that added to each."""
+def lacks_evidence(case: Case, host: str, reports: list[Value]) -> tuple[dict[str, list[Value]], set[str]]:
+    """The kinds that a leadership must show and did not, with the reports that added to each; and those that it did."""
     showing: dict[str, list[Value]] = {}
     shown: dict[str, set[int]] = {}
     established = elected = False  # whether it was reported as such by then, and whether it showed votes before
@@ -302,7 +349,8 @@ def lacks_evidence(case: Case, host: str, reports: list[Value]) -> dict[str, lis
         if is_established(op["value"]):
             must |= {"votes", "epoch_acks"}
             must |= {"newleader_acks"} if op["value"].get("phase") == "broadcast" else set()
-    return {kind: showing.get(kind, []) for kind in must if not case.ensemble.is_quorum(shown.get(kind, ()))}
+    quorums = {kind for kind, sids in shown.items() if case.ensemble.is_quorum(sids)}
+    return {kind: showing.get(kind, []) for kind in must - quorums}, quorums
 
 
 def votes_for(leader: int, report: Value) -> set[int]:

@@ -209,21 +209,21 @@ class Account:
                 ]
                 yield Stretch(frozenset(hosts), self.between(first, over), invoked, [self.between(*b) for b in brief])
 
-    def boots(self, host: str) -> Iterator[float]:
-        """How long each boot of a server took."""
+    def boots(self, host: str) -> Iterator[list[Interval]]:
+        """The timed parts of each boot of a server."""
         snapshots = self.case.snapshots
         booting = [snapshot.situation.boots(host) for snapshot in snapshots]
         alive = next((n for n, snapshot in enumerate(snapshots) if snapshot.runs[host] is not None), None)
         if alive is not None and self.case.sorted[alive]["f"] == "state":
-            yield length([self.between(0, alive)])
+            yield [self.between(0, alive)]
         hindered = [impairs(snapshot.faults.verified, host) or host in snapshot.absent for snapshot in snapshots]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
-        yield from (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
+        yield from (outside(self.between(n, over), excused) for n, over in spans(booting) if booting[n])
 
     def has_slow_boot(self) -> bool:
         ensemble, bound = self.case.ensemble, self.case.bound("boot_s", 0, 15_000)
         timed = ensemble.sids if self.case.group is None else ensemble.voters
-        return any(took > bound for host in timed for took in self.boots(host))
+        return any(length(parts) > bound for host in timed for parts in self.boots(host))
 
     def figures(self) -> dict[str, float]:
         """The nanoseconds in each state, and the longest time without a leader after the boot, before the shutdown."""

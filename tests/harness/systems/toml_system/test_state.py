@@ -94,10 +94,31 @@ def told(parser: LogParser, *lines: str) -> list[str]:
         (f"term 5, {STARTED}, won", "LEADING~"),
         (f"follows n1 in 4, {STARTED}, steps down", "LOOKING"),
         ("term 5, follows n2", "LEADING?"),
+        ("follows n1 in 4, follows n3 in 3", "FOLLOWING n1 4"),
+        ("leads 4, follows n3 in 3", "LEADING 4"),
+        ("leads 3, term 4, follows n2 in 3", "LOOKING"),
+        ("follows n1 in 4, follows n3 in 4", "FOLLOWING n3 4"),
+        ("follows n1 in 4, term 9, follows n3 in 5", "FOLLOWING n3 5"),
+        ("follows n1 in 4, leads 3", "LEADING 3"),
     ],
 )
 def test_a_line_sets_some_fields_and_leaves_the_others(tmp_path: Path, lines: str, last: str) -> None:
     assert told(system(tmp_path, LOG).server("n2").parser(), *lines.split(", "))[-1] == last
+
+
+@pytest.mark.parametrize(("between", "seen"), [("steps down", None), ("term 5", 5), ("votes n1 6", 6)])
+def test_a_leader_that_returns_to_its_epoch_says_what_it_has_seen(
+    tmp_path: Path, between: str, seen: int | None
+) -> None:
+    *_, report = parse(system(tmp_path, LOG).server("n2").parser(), "leads 4", between, "leads 4")
+    assert isinstance(report, StateReport)
+    assert (report.epoch, report.extra.get("seen_epoch")) == (4, seen)
+
+
+@pytest.mark.parametrize(("claim", "strict"), [("always", None), ("strict", True)])
+def test_a_file_may_claim_that_no_leader_resumes_its_epoch(tmp_path: Path, claim: str, strict: bool | None) -> None:
+    thing = system(tmp_path, LOG, f'[claims]\nunique-leader = "{claim}"')
+    assert run_value("thing", 1, thing, Ensemble(NODES)).get("strict_epochs") is strict
 
 
 def test_mongodb_learns_its_primary_before_it_is_a_secondary(tmp_path: Path) -> None:

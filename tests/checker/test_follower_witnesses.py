@@ -1,0 +1,98 @@
+"""Followers that name a leader are witnesses, unless that leader is gone or has said otherwise."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.checker.story import Story, cut
+from tests.checker.test_time_account import answer, judged, led
+
+UNJUDGED = ["epochs", "evidence", "leader-history"]
+
+
+def lost(*, complete: bool = False) -> Story:
+    """n3 is killed from 3 s to 13 s, and leads epoch 3 afterwards.  n1 and n2 report nothing in between."""
+    story = led(complete_reports=complete, unjudged=UNJUDGED)
+    story.fault("f1", "kill", [{"down": ["n3"]}], begin=3, end=13, hosts=["n3"])
+    story.stopped("n3", at=3.01)
+    story.started("n3", at=13.01)
+    story.state("n3", at=13.02)
+    story.elect("n3", 3, at=13.1)
+    return story
+
+
+def led_briefly(story: Story, since: float, until: float) -> None:
+    story.state("n2", "LEADING", "broadcast", at=since, epoch=2, established=True)
+    story.state("n2", at=until)
+
+
+def test_the_reason_names_the_follower_and_quotes_the_line(tmp_path: Path) -> None:
+    story = lost()
+    story.follow("n1", "n2", 2, at=4)
+    story.add("n2", "info", "unmatched", {"line": "promoted myself"}, at=4)
+    story.follow("n1", "n3", 3, at=13.015)
+    story.follow("n2", "n3", 3, at=13.015)
+    verdict = judged(story, tmp_path, epoch=3)
+    assert answer(verdict) == "contradicted"
+    assert "n1 names n2 as its leader" in verdict.summary
+    assert "n2 logged a line that no pattern matched: 'promoted myself'" in verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("of_n2", "expected"),
+    [
+        (lambda story: story.state("n2", at=3.5), "contradicted"),
+        (lambda story: story.state("n2", at=4.1), "contradicted"),  # its follower was first to notice
+        (lambda story: story.state("n2", at=5), "no-leader"),
+        (lambda story: story.state("n2", at=3.5, epoch=5), "no-leader"),
+        (lambda story: led_briefly(story, 3.9, 4.1), "no-leader"),
+        (lambda story: led_briefly(story, 3.5, 3.9), "no-leader"),
+        (lambda story: story.state("n1", at=5), "no-leader"),
+    ],
+)
+def test_a_follower_is_a_witness_until_its_leader_knows_better(
+    of_n2: Callable[[Story], object], expected: str, tmp_path: Path
+) -> None:
+    story = lost()
+    story.follow("n1", "n2", 2, at=4)
+    of_n2(story)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+@pytest.mark.parametrize(("complete", "at"), [(True, 4), (False, 8)])
+def test_a_follower_excuses_no_complete_reports_and_no_earlier_time(complete: bool, at: float, tmp_path: Path) -> None:
+    story = lost(complete=complete)
+    story.follow("n1", "n2", 2, at=at)
+    assert answer(judged(story, tmp_path, epoch=3)) == "no-leader"
+
+
+@pytest.mark.parametrize("effects", [[{"down": ["n3"]}], [{"paused": ["n3"]}], cut("n3", "n1 n2")])
+def test_a_leader_that_is_gone_has_no_witnesses(effects: object, tmp_path: Path) -> None:
+    story = led(complete_reports=False, unjudged=["stepping-down"])
+    story.fault("f1", "fault", effects, begin=3, end=13, hosts=["n3"])
+    for host in ("n1", "n2"):
+        story.follow(host, "n3", 2, at=4)
+    story.started("n3", at=13.01)
+    story.elect("n3", 3, at=13.1)
+    assert answer(judged(story, tmp_path, epoch=3)) == "no-leader"
+
+
+@pytest.mark.parametrize(("followers", "expected"), [(("n1", "n2"), "contradicted"), (("n1",), "no-leader")])
+@pytest.mark.parametrize("booting", [False, True])
+def test_all_other_members_must_follow_the_named_leader(
+    followers: tuple[str, ...], expected: str, booting: bool, tmp_path: Path
+) -> None:
+    story = led(complete_reports=False, unjudged=UNJUDGED)
+    if booting:  # its first line is the one that no pattern matches
+        story.fault("f1", "kill", [{"down": ["n3"]}], begin=2.9, end=3.5, hosts=["n3"])
+        story.stopped("n3", at=2.91)
+        story.started("n3", at=3.51)
+    for host in story.hosts[: 3 - booting]:
+        story.state(host, at=3)
+    for host in followers:
+        story.follow(host, "n3", 2, at=4)
+    story.elect("n3", 3, at=13)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
