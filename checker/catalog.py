@@ -33,6 +33,7 @@ MODULES = (
     "promises.durability",
     "promises.linearizable_reads",
     "promises.evidence",
+    "promises.no_crash",
     "promises.convergence",
     "promises.stepping_down",
     "promises.partial_connectivity",

@@ -245,12 +245,14 @@ class ClusterState(ServerStates):
                 self.exits.append(op)
 
     def _on_probation(self, host: str) -> bool:
+        fault_state = self.fault_state
+        is_over = fault_state.phase == "end" or fault_state.data.repaired & self.effects.down[host]
+        return not is_over and self.may_fail_on_data(host)
+
+    def may_fail_on_data(self, host: str) -> bool:
         """Whether the server's changed data may explain that it fails now."""
-        fault_state, down = self.fault_state, self.effects.down[host]
-        if fault_state.phase == "end" or fault_state.data.repaired & down:
-            return False
         lately = self.now - self._rejoined_at.get(host, -FOREVER) <= self.run.boot_ns
-        return lately or (self.recovering | fault_state.data.corrupted) & down != 0
+        return lately or (self.recovering | self.fault_state.data.corrupted) & self.effects.down[host] != 0
 
     def _note_membership(self, op: Op, host: str) -> bool:
         """Handles a state of a server that has had its data changed.  Returns whether it rejoined or dropped out."""

@@ -41,6 +41,7 @@ from onethrone.checker.promises.interface import (
     OpsReader,
     Promise,
 )
+from onethrone.checker.promises.no_crash import ExitRecord
 from onethrone.checker.read_log import ReadLog
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.results import Result, Violation
@@ -95,6 +96,8 @@ class Dispatcher:
         """What the promises about clients are judged from."""
         self.lease_record: LeaseRecord | None = None
         """What the promises about candidates are judged from; None in a run without a lease."""
+        self.exits: ExitRecord | None = None
+        """What `no-crash` is judged from; None if the faults are not known, or only some promises are checked."""
         self._read_log = ReadLog()
         self.by_group: dict[str | None, GroupDispatcher] = {}
         """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
@@ -245,6 +248,7 @@ class Dispatcher:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
         if not self.promises:
+            self.exits = ExitRecord(cluster, lambda: self.clusters) if run.faults_known else None
             promises = catalog.promises_of(run.election).values()
             self.promises = [promise for promise in promises if run.faults_known or not promise.needs_faults]
         self.clients = ClientRecord(cluster)
@@ -310,37 +314,45 @@ class Dispatcher:
             if promise.name in checkers:
                 results[promise.name] = checkers[promise.name].finish()
             elif group is None and isinstance(check, FromRecord):
-                record = self.lease_record if check.record is LeaseRecord else self.clients
-                results[promise.name] = check.judge(record, self.facts)
+                records = {type(record): record for record in (self.clients, self.lease_record, self.exits)}
+                results[promise.name] = check.judge(records[check.record], self.facts)
         return results
 
     def _dispatch(self, ops: list[Op]) -> None:
-        by_group, counted_types, read_log = self.by_group, self.facts.op_types, self._read_log
+        by_group, read_log, exits = self.by_group, self._read_log, self.exits
         groups = list(by_group.values())
-        in_groups = self.run is not None and self.run.groups is not None
+        rejoining = {} if exits is None else exits.rejoining
         for op in ops:
             if op.time > read_log.next_time:
                 read_log.observe(self._written_cluster, op.time)
             value = op.value
             if type(value) is State:
                 by_group[value.group].feed_state(op, value)
+                if op.process in rejoining and exits is not None:
+                    exits.feed_state(op, value)
             elif type(value) is Stored:
                 group = by_group[value.group]
                 group.cluster.feed(op)
                 group.feed(op)
             else:
-                time = op.time
-                for group in groups:
-                    if time >= group.cluster.snapshot_due:
-                        group.cluster.take_snapshot(op)
-                changed = by_group[None].cluster.fault_state.feed(op)
-                for group in groups:
-                    group.cluster.advance(op, changed)
-                    group.feed(op)
-                if in_groups:
-                    self._shared_ops.append(op)
-                if type(value) in counted_types:
-                    self.facts.feed(op)
+                self._dispatch_shared(op, groups)
+
+    def _dispatch_shared(self, op: Op, groups: list[GroupDispatcher]) -> None:
+        """Dispatches an op that concerns all groups."""
+        time = op.time
+        for group in groups:
+            if time >= group.cluster.snapshot_due:
+                group.cluster.take_snapshot(op)
+        changed = self.by_group[None].cluster.fault_state.feed(op)
+        for group in groups:
+            group.cluster.advance(op, changed)
+            group.feed(op)
+        if self.exits is not None:
+            self.exits.feed(op)
+        if self.run is not None and self.run.groups is not None:
+            self._shared_ops.append(op)
+        if type(op.value) in self.facts.op_types:
+            self.facts.feed(op)
 
 
 Feed = Callable[[Op], None]

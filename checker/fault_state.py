@@ -52,9 +52,6 @@ from onethrone.checker.schema import (
     Stopped,
 )
 
-STOPS_MAX = 100
-"""Maximum number of unexplained stops that are recorded."""
-
 HEALS_MAX = 1000
 """Maximum number of `healed` reports that are kept.  A host sends at most one a lease."""
 
@@ -195,8 +192,6 @@ class FaultState:
         """The greatest time, in ns, of the starts, changes and stops of faults so far."""
         self.ended = FOREVER
         """The time, in ns, of the run's `end`."""
-        self.unexplained_stops: list[tuple[str, int]] = []
-        """The host and op index of the first stops that no fault explains."""
         self._heals: list[Op] = []
         """The `healed` reports that may have happened after the last `invoke`."""
         self._faults: dict[str, ActiveFault] = {}
@@ -276,9 +271,6 @@ class FaultState:
             self._set_running(down, False)
             self.stopped_at[host] = op.latest
             self.last_stop = max(self.last_stop, op.latest)
-            explained = self.possible & (down | self.effects.on_host("disk", host)) or self.phase == "end"
-            if not explained and len(self.unexplained_stops) < STOPS_MAX:
-                self.unexplained_stops.append((host, op.index))
         elif type(value) is Healed:
             self._heals = [*self._heals[1 - HEALS_MAX :], op]
             for name, fault in self._faults.items():

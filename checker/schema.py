@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import signal
 from functools import cached_property
 from typing import Annotated, Any, Literal
 
@@ -420,6 +421,41 @@ class Stopped(msgspec.Struct):
 
     how: str | None = None
     code: int | None = None
+    pid: Any = None
+    asked: Any = None
+    """How we ended it, if we did: "kill" or "stop"."""
+    reason: Any = None
+    """Why it exited, if the server reports that itself."""
+    last_lines: list[str] = []
+    """The end of its output.  First comes the line most likely to say why: that of a panic, or else the very last."""
+    permitted_by: list[str] = []
+    """The kinds of fault during which the system declares this exit to be its design."""
+
+    @property
+    def signal_number(self) -> int | None:
+        """The signal that ended it.  A wrapper, such as a shell, reports its child's as a status above 128."""
+        if self.how == "exit" and self.code is not None and 128 < self.code < 160:
+            return self.code - 128
+        return self.code if self.how == "signal" else None
+
+    @property
+    def is_sigkill(self) -> bool:
+        """Whether it was killed, which no program brings about by failing."""
+        return self.signal_number == signal.SIGKILL
+
+    @property
+    def is_graceful(self) -> bool:
+        """Whether it ended as a server does that is asked to stop."""
+        return (self.how, self.code) == ("exit", 0) or self.signal_number == signal.SIGTERM
+
+    def describe(self) -> str:
+        """How it ended, as a predicate: "exited with status 2", "died of SIGSEGV"."""
+        name = next((each.name for each in signal.Signals if each == self.signal_number), "")
+        if self.code is None or self.how not in ("exit", "signal"):
+            return "exited" if self.how == "exit" else "stopped"
+        if self.how == "signal":
+            return f"died of {name or f'signal {self.code}'}"
+        return f"exited with status {self.code}" + (f" ({name})" if name else "")
 
 
 class Stored(msgspec.Struct, gc=False):

@@ -252,21 +252,15 @@ def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
     return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
 
 
-def notes(
-    history: History, cluster: ClusterState, unknown_f: Mapping[str, int], explained: Collection[int] = ()
-) -> list[str]:
+def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:
     """Returns sentences about anything unusual that breaks no promise.
 
     Args:
         history: The file, read to its end.
         cluster: The state after the last op.
         unknown_f: The number of ops with each `f` that the checkers do not parse.
-        explained: The indexes of the stops that a data fault explains.
     """
     sentences = list(history.notes)
-    for host, index in cluster.fault_state.unexplained_stops if cluster.run.faults_known else ():
-        if host not in cluster.run.candidates and index not in explained:  # many exit when they lose the lease
-            sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
     sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:

@@ -52,6 +52,9 @@ OUTAGE_LABELS: Final = {
 }
 """The labels of `outage_stats`."""
 
+SMALL_ERROR_NS: Final = 250_000_000
+"""Clock errors up to this are the precision of our measurement.  Greater ones explain no stretch."""
+
 FAILED_STEP_MAX_NS: Final = 60_000_000_000
 """A step of the nemesis that fails within this time stops the clock without restarting it."""
 
@@ -95,7 +98,8 @@ class WaitingStretch:
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
         readings = [[*starvation.acquitting(self.hosts, since, until, last), *stops] for last in (False, True)]
         parts = [part for reading in readings for part in waits(since, until, reading, bound_ns)]
-        if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= bound_ns for p in parts):
+        allowed_ns = bound_ns + (2 * cluster.error_ns if cluster.error_ns <= SMALL_ERROR_NS else 0)
+        if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
             return None
         code, cause, servers = self._cause(cluster, since, until)
         times = f"for {seconds(length_ns)} s starting at {seconds(since)} s (bound {seconds(bound_ns)} s)"

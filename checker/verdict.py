@@ -22,6 +22,7 @@ from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
+from onethrone.checker.promises import no_crash
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.schema import InvalidValue, RunOp
@@ -275,7 +276,15 @@ def _vacuity_reasons(dispatcher: Dispatcher, run: RunOp, results: dict[str, Resu
         reasons = inconclusive.vacuity_reasons(results, dispatcher.facts, dispatcher.clusters)
     else:
         reasons = inconclusive.lease_vacuity_reasons(dispatcher.lease_record, dispatcher.facts)
-    return reasons if any(result.judged for result in results.values()) else [*reasons, inconclusive.NOTHING_JUDGED]
+    is_judged = any(result.judged and not catalog.promises()[name].presumed for name, result in results.items())
+    return reasons if is_judged else [*reasons, inconclusive.NOTHING_JUDGED]
+
+
+def _with_exits_first(dispatcher: Dispatcher, reasons: list[Reason]) -> list[Reason]:
+    """A server that died is often the cause of the other reasons, so the summary begins with it."""
+    if dispatcher.exits is not None and dispatcher.lease_record is not None:
+        return [*dispatcher.exits.store_reasons(dispatcher.facts), *reasons]
+    return sorted(reasons, key=lambda reason: reason.promise != no_crash.PROMISE.name)
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
@@ -337,7 +346,7 @@ def build_verdict(
     for result in judged:
         for violation in result.violations:
             violation.message = summary.name_systems(violation, systems)
-    reasons += [*_workload_reasons(dispatcher, run), *_reasons_of(judged)]
+    reasons = _with_exits_first(dispatcher, [*reasons, *_workload_reasons(dispatcher, run), *_reasons_of(judged)])
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
@@ -346,7 +355,7 @@ def build_verdict(
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
     sentences = summary.append_sentences(sentences, damage_text, dispatcher.reported_errors.summary())
-    notes = summary.notes(history, cluster, dispatcher.unknown_f, damage.exits if damage else ())
+    notes = summary.notes(history, cluster, dispatcher.unknown_f)
     return Verdict(
         valid,
         sentences.text,

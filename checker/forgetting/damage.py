@@ -153,11 +153,6 @@ class FaultDamage:
                 message = f"{host} never rejoined after its data was changed (op {change.op.index})"
                 yield _damage(NOT_REJOINED, message, change, change.op)
 
-    @property
-    def exits(self) -> set[int]:
-        """The indexes of the `stopped` reports that the changed data explains."""
-        return {op.index for cluster in self._dispatcher.clusters for op in cluster.exits}
-
 
 def _damage(code: str, message: str, cause: Forgetting, op: Op) -> Violation:
     hosts, faults = [cause.host], [cause.fault]

@@ -79,7 +79,7 @@ class Checker(OpsReader, Protocol):
 
 
 class SharedRecord(Protocol):
-    """What several promises are judged from: `promises.durability.ClientRecord` or `leases.record.LeaseRecord`."""
+    """What promises are judged from after the last op, such as `ClientRecord`, `LeaseRecord` or `ExitRecord`."""
 
     election: ClassVar[ElectionKind]
     """The kind of election that its promises apply to."""
@@ -171,6 +171,7 @@ class Promise:
         violation_types: The ways in which it can break.  Only a measured promise has none.
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
+        presumed: Whether a system file makes it without a claim.  A run that judges nothing else is not valid.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
         rests_on: What proves its violations.
         bound: Its time bound, if systems state one.
@@ -189,6 +190,7 @@ class Promise:
     violation_types: tuple[ViolationType, ...]
     needs: tuple[Need, ...] = ()
     opt_in: bool = False
+    presumed: bool = False
     needs_faults: bool = True
     rests_on: Proof = "presence"
     bound: Bound | None = None

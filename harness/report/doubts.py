@@ -31,6 +31,10 @@ EXPLANATIONS = {
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
     "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
+    "killed": (
+        "Something outside the test killed a server.",
+        "Look for the kernel's OOM killer in the host's `dmesg`, and run it again.",
+    ),
     "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),
     "contradicted": ("A witness contradicts a server's log.", _PATTERNS),
     "epoch-inferred": (

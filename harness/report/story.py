@@ -24,7 +24,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes import elections, leases, reads, surroundings, waits, writes
+from onethrone.harness.report.causes import crashes, elections, leases, reads, surroundings, waits, writes
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -52,6 +52,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "stale-read": reads.stale_read,
     "no-quorum": elections.without_quorum,
     "no-evidence": elections.without_quorum,
+    "crash": crashes.crash,
     "no-leader": waits.no_leader,
     "stale-leader": waits.stale_leader,
     "overlap": leases.overlap,

@@ -325,6 +325,8 @@ class Deployment:
             server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
+        if command.exits:
+            server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:

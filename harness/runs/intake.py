@@ -24,9 +24,11 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
 from onethrone.checker.parsing import MissingEpoch, parse_value
-from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp
+from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
 from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
@@ -281,6 +283,11 @@ class Intake:
         value = {key: field for key, field in event.items() if key not in ("event", "seq", "host_time", "sent", "wall")}
         if reason := self._record(host, name, value, HostTime(host_ns), in_order=name != "starved"):
             self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
+        elif name == "stopped" and not value.get("asked") and host not in self._run.candidates:
+            stopped = msgspec.convert(value, Stopped)
+            words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
+            design = "; it is started again, as its system declares" if stopped.permitted_by else words
+            self._monitor.log(f"{host} {stopped.describe()}, and we did not stop it{design}")
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
         """The whole host did not run in this time, whatever its own injector thinks."""

@@ -357,6 +357,40 @@ class Profile:
 # ---- how a server runs -----------------------------------------------------------------------------------------------
 
 
+@dataclass(frozen=True, kw_only=True)
+class DesignedExit:
+    """An exit that is the system's design, such as that of a leader which has lost its quorum.
+
+    The server is started again after a second, as a supervisor would do.  The exit does not break `no-crash` if one of
+    the `faults` is active on any host, or ended less than `Timing.boot_bound_s` ago.
+
+    Attributes:
+        faults: The kinds of fault that permit it, such as `("partition", "pause")`.
+        status: Its exit status.  For a signal, 128 plus its number.
+        line: A text in one of the last lines of `Command.output`.  If you also give `status`, both must match.
+
+    Raises:
+        ValueError: It has neither a status nor a line, or names no fault or an unknown one.
+    """
+
+    faults: Sequence[str]
+    status: int | None = None
+    line: str = ""
+
+    def __post_init__(self) -> None:
+        from onethrone.nemesis.faults import KINDS  # here, because a plug-in with kinds of its own imports this module
+
+        if self.status is None and not self.line.strip():
+            raise ValueError("an exit by design needs a status or a line, or it would excuse every crash")
+        if self.status is not None and not 0 <= self.status <= 255:
+            raise ValueError(f"an exit by design needs a status from 0 to 255, not {self.status}")
+        if isinstance(self.faults, str) or not self.faults:
+            raise ValueError('an exit by design needs the faults that permit it, as in ["partition"]')
+        for kind in self.faults:
+            if kind not in KINDS:
+                raise ValueError(f"an exit by design names {kind!r}, which is no kind of fault; see `onethrone list`")
+
+
 @dataclass(frozen=True)
 class Command:
     """How to start a server.  The process must be the server itself, in the foreground.
@@ -374,6 +408,7 @@ class Command:
         clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
         takes_wrappers: The program is a supervisor.  It gets `ServerSpec.wrappers` as more arguments, and starts the
             real server through them, as the server's user.
+        exits: The exits that are the system's design.  Any other that no fault explains breaks `no-crash`.
     """
 
     argv: tuple[str, ...]
@@ -385,6 +420,7 @@ class Command:
     reader: tuple[str, ...] = ()
     clock: Literal["monotonic", "wall"] = "monotonic"
     takes_wrappers: bool = False
+    exits: Sequence[DesignedExit] = ()
 
 
 @dataclass(frozen=True)

@@ -9,12 +9,13 @@ The rules:
 1.  Signals go to every process of the server (`nemesis.injector.families`).  When its first process exits, the others
     are killed, and the server has ended once they are gone.
 2.  A signal counts when /proc shows what it did to each process: gone, or every thread stopped, or none stopped.
-3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.
+3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.  So are its
+    last lines, and whether it is one of the system's `exits` (`nemesis.injector.exits`).
 4.  After each end, and before any other start, the files are read in which the server persists epochs and votes
     (`disk`).  If the definition says `watch`, they are read while the server runs, too
     (`nemesis.injector.state_files`).
-5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  In a
-    crash loop the delay doubles, up to RESTART_MAX_S.
+5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  So is
+    one whose exit is by design.  In a crash loop the delay doubles, up to RESTART_MAX_S.
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
@@ -30,7 +31,7 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import faketime, linux, state_files
+from onethrone.nemesis.injector import exits, faketime, linux, state_files
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
@@ -44,6 +45,8 @@ DEFAULT_STOP_S = 10.0
 BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 """A crash loop is this many lives in a row, each shorter than this."""
 RESTART_MAX_S = 15.0
+DESIGNED_RESTART_S = 1.0
+"""Seconds between an exit by design and the next start."""
 SURVIVED = "process %d is still there after SIGKILL (in an uninterruptible wait?)"
 PARENTS_S = 0.1
 """Maximum seconds to wait for resumed parents to sleep.  One that saw its child stop may stop itself, as `su` does."""
@@ -75,6 +78,8 @@ class ServerProcess:
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
         self._started_at = 0.0
+        self._output_offset = 0
+        """Where the output of the current process begins."""
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
@@ -214,6 +219,8 @@ class ServerProcess:
         linux.remove_shared_memory(proc.pid)
         self._last_code = code
         self.own_exits += not requested
+        always_restarts = self.definition.get("restart_s") is not None
+        details = {} if requested or always_restarts else exits.inspect(self.definition, code, self._output_offset)
         self._notify(
             "stopped",
             server=self.name,
@@ -221,18 +228,19 @@ class ServerProcess:
             how="signal" if code < 0 else "exit",
             code=abs(code),
             asked=requested or None,
+            **details,
         )
         self.report_disk()
-        if self._restarts and not requested:
+        if (always_restarts and not requested) or "permitted_by" in details:
             self.plan_restart()
 
     @property
     def _restarts(self) -> bool:
-        return self.definition.get("restart_s") is not None
+        return self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""
-        now, delay_s = time.monotonic(), self.definition["restart_s"]
+        now, delay_s = time.monotonic(), self.definition.get("restart_s") or DESIGNED_RESTART_S
         self._brief_lives = self._brief_lives + 1 if now - self._started_at < BRIEF_LIFE_S else 0
         backoff_s = delay_s * 2 ** min(max(0, self._brief_lives - BRIEF_LIVES), 20)
         self.restart_at = now + max(delay_s, min(backoff_s, RESTART_MAX_S))
@@ -307,6 +315,7 @@ class ServerProcess:
         self._started_at = time.monotonic()
         try:
             with open(definition["stdout"], "ab") as stdout, open(definition["stderr"], "ab") as stderr:
+                self._output_offset = os.fstat(stdout.fileno()).st_size
                 if definition.get("reader"):
                     self._terminal = self._terminal or Terminal(definition, environment, stdout)
                     environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
@@ -350,6 +359,7 @@ def check_definition(definition: object) -> dict[str, Any]:
         raise Refused("server: reader: has to be a list of strings")
     if restart_s is not None and not (isinstance(restart_s, (int, float)) and 0 < restart_s <= 3600):
         raise Refused("server: restart_s: %r is not a number above 0, and at most 3600" % (restart_s,))
+    exits.check(checked.get("exits", []))
     if checked.get("clock") not in (None, "monotonic", "wall"):
         raise Refused("server: clock: %r is none of monotonic, wall, null" % (checked["clock"],))
     return checked

@@ -21,8 +21,10 @@ from tests.benchmarks.trial_file import CENSORED_S, GUIDED, RANDOM, SearchTrial,
 ROOT = Path(__file__).parents[2]
 PAGE, PICTURE = ROOT / "docs" / "node" / "search-trials.md", ROOT / "docs" / "node" / "search-trials.svg"
 ALPHA = 0.05
+_TRIED = trial_file.read(ROOT / trial_file.FILE)
 HARD = [name for name in bugs.names() if bugs.info(name).rare]
-EASY = [name for name in bugs.names() if name not in HARD]
+EASY = [name for name in bugs.names() if name not in HARD and (name, RANDOM) in _TRIED]
+"""A new bug joins them once `make search` has run its trials."""
 
 Tried = dict[tuple[str, str], list[SearchTrial]]
 

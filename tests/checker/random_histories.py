@@ -27,6 +27,8 @@ LOSING_SYNCS = 0.15
 """Part of the histories in which faults make a disk lose synced data."""
 READ = 0.5
 """Part of the histories with more readers, most of whose systems claim linearizable reads."""
+VARIED_EXITS = 0.3
+"""The share of histories whose servers exit in all ways."""
 SIZED = 0.7
 """Part of the histories from after `gray-failures`, whose faults have sizes and meet packets or not."""
 MUTATED = 0.4
@@ -78,11 +80,22 @@ def random_history(seed: int) -> RandomHistory:
         ops = with_readers(ops, run.hosts, readers_rng)
     if (sizes_rng := random.Random(f"{seed} sizes")).random() < SIZED:
         ops = with_sizes(ops, sizes_rng)
+    if (exits_rng := random.Random(f"{seed} exits")).random() < VARIED_EXITS:
+        ops = [with_another_exit(op, exits_rng) if op["f"] == "stopped" else op for op in ops]
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts and groups is refused.
         indexed = [op for op in indexed if op["f"] in ("run", "group") or rng.random() < 0.97]
     return RandomHistory(tuple(indexed), rng.choice((b"", b'{"index":')) if run.chance["cut"] else b"")
+
+
+def with_another_exit(stop: Value, rng: random.Random) -> Value:
+    """The same `stopped`, with any ending, and with what a host may add."""
+    endings = [("exit", 0), ("exit", 2), ("exit", 137), ("signal", 9), ("signal", 11), ("signal", 15), (None, None)]
+    how, code = rng.choice(endings)
+    kinds = [rng.choice(("partition", "pause", "kill"))]
+    details = {"pid": rng.choice((7, 7, 8)), "asked": "stop", "permitted_by": kinds}
+    return {**stop, "value": {"how": how, "code": code} | {k: v for k, v in details.items() if rng.random() < 0.3}}
 
 
 def file_of(run: RandomRun) -> list[Value]:

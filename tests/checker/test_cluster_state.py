@@ -291,7 +291,6 @@ def test_a_server_that_cannot_say_that_it_started_is_up_when_its_last_kill_is_ov
     model.fault("ok", "stop", [], "f2")
     model("n1", "info", "state", {"role": "LOOKING"})
     assert model.majority == "n1 n2 n3"
-    assert model.cluster.fault_state.unexplained_stops == []
 
 
 def test_a_server_is_healthy_from_its_first_report_not_from_its_start() -> None:

@@ -136,8 +136,7 @@ def test_an_exit_long_after_it_rejoined_is_a_crash(tmp_path: Path) -> None:
     story = wiped_follower()
     story.exit("n2", at=20)
     verdict = story.finish(30, n2=None).check(tmp_path)
-    assert outcome(verdict) == ("unknown", set(), set())
-    assert "n2 stopped although no fault" in verdict.notes[0]
+    assert outcome(verdict) == counts("crash")
 
 
 @pytest.mark.parametrize("rejoins", [True, False])

@@ -553,11 +553,11 @@ def test_only_a_store_that_forgets_excuses(volatile: bool, stops_at: float, expe
     assert judge(story) == expected
 
 
-def test_a_store_forgets_in_a_crash_too(judge: Judge) -> None:
+def test_a_store_that_crashes_accuses_nobody_and_makes_the_run_unknown(judge: Judge) -> None:
     story = handover(25, volatile=True)
     story.restart("n1", 15)
     story.elect("n1", 2, at=17, voters="n1")
-    assert judge(story) == "valid store-lost-data"
+    assert judge(story) == "unknown: crashed"
 
 
 @pytest.mark.parametrize(("stops_at", "expected"), [(25, "valid store-lost-data"), (60, "unknown: disk-lied")])
@@ -791,7 +791,7 @@ def test_a_store_that_crashes_explains_nothing(judge: Judge) -> None:
     story.stopped("n1", 12)
     story.started("n1", 25)
     story.elect("n1", 2, at=26, voters="n1")
-    assert judge(story) == "unknown: crashed"
+    assert judge(story) == "unknown: crashed killed"
 
 
 @pytest.mark.parametrize(("boot_s", "expected"), [(20, "valid"), (30, "unknown: store-unavailable")])

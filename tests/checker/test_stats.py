@@ -24,6 +24,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "epochs": {"reports": 18},
         "votes": {},
         "stored": {},
+        "no-crash": {"crashes": 0},
         "leader-history": {"leaders_judged": 2},
         "durability": {
             "creates": 5,

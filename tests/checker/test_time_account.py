@@ -66,6 +66,10 @@ def step(story: Story, name: str, which: str, effects: Any, at: float, answer: s
     story.add("nemesis", answer, "partition", value, at=at + took_s)
 
 
+def status_of(verdict: Verdict, promise: str) -> str:
+    return next(result.status for result in verdict.results if result.name == promise)
+
+
 def answer(verdict: Verdict) -> str:
     """ "valid", or the code of the first violation, or else of the first reason."""
     return "valid" if verdict.valid is True else (verdict.violations or verdict.unknown)[0].code
@@ -232,7 +236,7 @@ def test_a_fault_in_doubt_does_no_harm_while_there_is_a_leader(tmp_path: Path) -
 
 @pytest.mark.parametrize(("length_s", "expected"), [(3, "valid"), (30, "crashed")])
 def test_servers_that_crash_with_no_fault_explain_nothing(length_s: float, expected: str, tmp_path: Path) -> None:
-    story = outage(length_s)
+    story = outage(length_s, unjudged=["no-crash"])
     for host in ("n1", "n2"):
         story.stopped(host, at=BEGIN_S + 0.1)
         story.started(host, at=BEGIN_S + length_s - 1)
@@ -240,8 +244,10 @@ def test_servers_that_crash_with_no_fault_explain_nothing(length_s: float, expec
     assert answer(judged(story, tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("length_s", "error_s", "expected"), [(3, 2, "valid"), (5, 2, "clock-error")])
-def test_the_error_of_a_clock_neither_accuses_nor_acquits(
+@pytest.mark.parametrize(
+    ("length_s", "error_s", "expected"), [(3, 2, "valid"), (3.3, 2, "clock-error"), (3.3, 0.1, "valid")]
+)
+def test_only_a_small_error_of_a_clock_explains_an_outage(
     length_s: float, error_s: float, expected: str, tmp_path: Path
 ) -> None:
     story = outage(length_s)
@@ -252,7 +258,7 @@ def test_the_error_of_a_clock_neither_accuses_nor_acquits(
 
 
 def test_a_verified_fault_on_one_host_does_not_explain_the_crash_of_the_others(tmp_path: Path) -> None:
-    story = outage(30)
+    story = outage(30, unjudged=["no-crash"])
     story.fault("f1", "clock", [{"clock": ["n3"]}], begin=2, end=32)
     assert answer(judged(story, tmp_path)) == "valid"
     story.epochs = dict.fromkeys(EVERYONE, (1, 1))
@@ -392,7 +398,7 @@ def isolated(cut_s: float, leads_s: float | None, **run: Any) -> Story:
 @pytest.mark.parametrize(("leads_s", "status"), [(None, "not tested"), (0.5, "valid")])
 def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, status: str, tmp_path: Path) -> None:
     verdict = judged(isolated(1, leads_s), tmp_path, epoch=3)
-    assert (verdict.valid, verdict.results[9].name, verdict.results[9].status) == (True, "stepping-down", status)
+    assert (verdict.valid, status_of(verdict, "stepping-down")) == (True, status)
     assert ("Not tested: stepping-down." in verdict.summary) is (leads_s is None)
 
 
@@ -421,7 +427,7 @@ def test_our_own_shutdown_neither_tests_nor_accuses_a_leader(leads_s: float, tmp
         story.stopped(host, at=3)
     story.state("n3", at=3 + leads_s)
     story.end(at=20)
-    assert story.check(tmp_path).results[9].status == "not tested"
+    assert status_of(story.check(tmp_path), "stepping-down") == "not tested"
 
 
 def test_a_heal_that_fails_does_not_start_the_leaders_clock_again(tmp_path: Path) -> None:

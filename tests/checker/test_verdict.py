@@ -19,6 +19,7 @@ import onethrone.checker.promises.durability
 import onethrone.checker.promises.epochs
 import onethrone.checker.promises.evidence
 import onethrone.checker.promises.leader_history
+import onethrone.checker.promises.no_crash
 import onethrone.checker.promises.stepping_down
 import onethrone.checker.promises.stored
 import onethrone.checker.promises.unique_leader
@@ -290,6 +291,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     "bad-votes-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
     "bad-newleader-acks-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
     "bad-quorum-of-half": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-follower-panics": (onethrone.checker.promises.no_crash.ExitRecord, "_feed_stop", nothing),
     "bad-evidence-never-shown": (onethrone.checker.promises.evidence.Evidence, "_end", nothing),
 }
 
@@ -332,14 +334,6 @@ def test_an_ack_that_nobody_can_read_is_not_held_against_a_leader(tmp_path: Path
             op.value["evidence"]["epoch_acks"] = {sid: [None, 0] for sid in ("1", "2")}
     verdict = story.check(tmp_path)
     assert verdict.valid is True, verdict.summary
-
-
-def test_a_server_that_stopped_by_itself_is_noted(tmp_path: Path) -> None:
-    story = good()
-    story.stopped("n1", at=7.6)
-    story.started("n1", at=7.7)
-    story.follow("n1", "n2", 2, at=7.8)
-    assert story.check(tmp_path).notes == ["n1 stopped although no fault had taken it down (op 46)"]
 
 
 def test_what_a_server_was_before_it_started_again_is_over_without_a_report_of_its_own(tmp_path: Path) -> None:
@@ -394,9 +388,3 @@ def test_a_single_server_that_leads_from_its_first_report_on_has_converged(tmp_p
     story.end(at=4.0)
     (result,) = [r for r in story.check(tmp_path).results if r.name == "convergence"]
     assert (result.valid, result.reasons) == (True, [])
-
-
-def test_a_server_that_stopped_at_the_end_is_not_noted(tmp_path: Path) -> None:
-    story = good()
-    story.stopped("n1", at=8.5)
-    assert story.check(tmp_path).notes == []

@@ -1,7 +1,7 @@
 """The table `[claims]` of a TOML system.
 
-A promise that the file does not claim is reported, and not judged.  A file may claim a promise only if its other tables
-provide what the checker needs to judge it.
+A promise that the file does not claim is reported, and not judged.  A presumed one (`no-crash`) is judged unless the
+file gives it as "reported".  A file may claim a promise only if its other tables provide what the checker needs.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from onethrone.harness.systems.toml_system.tables import SystemFile
 
 UNCLAIMED_ROUNDS = 3
 """The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
-_WORDS = {"unique-leader": ("always", "strict")}
+_WORDS = {"unique-leader": ("always", "strict"), "no-crash": ("always", "reported")}
 """The promises that can be claimed with another word than "always"."""
 
 
@@ -32,7 +32,7 @@ def claims_of(file: SystemFile) -> tuple[PromiseClaim, ...]:
 def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
     """What the file claims about a promise, as a profile states it."""
     bound_s = UNCLAIMED_ROUNDS * file.detect_s
-    if promise not in file.claims:
+    if file.claims.get(promise, "always" if catalog.promises()[promise].presumed else "reported") == "reported":
         why = (
             f"{file.name} does not claim it"
             if promise in _claimable()
@@ -74,7 +74,9 @@ def problems(file: SystemFile) -> Iterator[Problem]:
 
 def needs(file: SystemFile) -> dict[str, str]:
     """Each promise that a file may claim, with what this one lacks for that, or ""."""
-    return {name: ["", *_unmet_needs(file, promise)][-1] for name, promise in _claimable().items()}
+    return {
+        name: ["", *_unmet_needs(file, promise)][-1] for name, promise in _claimable().items() if not promise.presumed
+    }
 
 
 def _claimable() -> dict[str, Promise]:

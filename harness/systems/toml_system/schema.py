@@ -182,6 +182,11 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from null_characters({"": system, "poll": system.poll, "stored": system.stored, "clients": system.clients})
     yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
+    for table in system.exits:
+        try:
+            table.designed_exit()
+        except ValueError as error:
+            yield Problem("", "exits", str(error))
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):

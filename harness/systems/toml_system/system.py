@@ -185,9 +185,10 @@ class TomlSystem:
         file, values, directory = self._file, self._values(host), self._nodes[host].directory
         argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
         data_dir = fill(file.data_dir, values)
+        exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
-            command=Command(argv, directory, f"{directory}/{LOG}", takes_wrappers=True),
+            command=Command(argv, directory, f"{directory}/{LOG}", takes_wrappers=True, exits=exits),
             parser=partial(self._parser, host),
             files={
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,

@@ -27,7 +27,7 @@ from msgspec import Meta
 
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
-from onethrone.harness.systems.interface import BOOT_BOUND_S, Port
+from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.placeholders import fill
 
@@ -160,6 +160,18 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     """True if it forgets its locks when a server restarts."""
 
 
+class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One of `[[exits]]`: an exit that is the system's design.  The keys are those of `DesignedExit`."""
+
+    faults: Texts = ()
+    status: int | None = None
+    line: str = ""
+
+    def designed_exit(self) -> DesignedExit:
+        """Raises ValueError."""
+        return DesignedExit(faults=self.faults, status=self.status, line=self.line)
+
+
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
@@ -214,6 +226,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     """A built-in log format, whose `[patterns]` and `[imports]` follow the file's own."""
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     """The `EventLines` of each event that can trigger a fault, by name."""
+    exits: tuple[ExitTable, ...] = ()
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)

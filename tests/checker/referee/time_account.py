@@ -84,10 +84,12 @@ def explains(case: Case, stretch: Stretch, bound: float) -> bool:
     early = [period.known_lost if period.stood_still else period.by_time for period in stalls]
     ends = [period.by_time[1] for period in stalls]
     late = [(a, b) if end == FOREVER else (end - (b - a), end) for (a, b), end in zip(early, ends, strict=True)]
+    error = max(op.get("time_error", 0) for op in case.sorted)
+    allowed = bound + 2 * error * (error <= 250 * 10**6)
     return (
         leaderless - length(outside(time, excused)) <= bound
         and leaderless <= 3 * bound
-        and all(length(outside(wait, stops)) <= bound for wait in [*outside(time, early), *outside(time, late)])
+        and all(length(outside(wait, stops)) <= allowed for wait in [*outside(time, early), *outside(time, late)])
     )
 
 

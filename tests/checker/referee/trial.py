@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.checker.referee import client_reads, client_values, lease_safety, liveness, safety
+from tests.checker.referee import client_reads, client_values, exits, lease_safety, liveness, safety
 from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee.cluster import Value, in_order, read
 from tests.checker.referee.lease_case import Judgment, LeaseCase
@@ -28,7 +28,7 @@ JUDGES = {
     "convergence": liveness.convergence,
     "stepping-down": liveness.stepping_down,
 }
-PROMISES = tuple(JUDGES)
+PROMISES = (*JUDGES, "no-crash")
 JUDGED = (*PROMISES, "verdict")
 LEASE_PROMISES = ("mutual-exclusion", "fencing-tokens", "lease-expiry", "takeover")
 
@@ -73,7 +73,7 @@ class Trial:
     def __init__(self, ops: list[Value]) -> None:
         ordered, late = in_order(ops)
         self.run = Case(ops, ordered, late)
-        groups = self.run.groups
+        self.ordered, groups = ordered, self.run.groups
         self.cases = [self.run] if groups is None else [Case(ops, ordered, late, name) for name in groups]
 
     def verdicts(self) -> dict[str, str]:
@@ -82,6 +82,7 @@ class Trial:
         # Clients know of no groups.
         cases = {name: [self.run] if name in ("durability", "linearizable-reads") else self.cases for name in PROMISES}
         by_promise = {name: worst(name, [judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
+        by_promise["no-crash"] = exits.no_crash(self.run, self.cases, self.ordered)
         unjudged = set(self.run.value.get("unjudged") or ())
         if "best-history" in unjudged:
             unjudged |= {"leader-history", "durability"}
@@ -93,7 +94,9 @@ class Trial:
         elif DAMAGE_OR_BUG in judged.values():
             judged["verdict"] = DAMAGE_OR_BUG
         else:
-            unknown = not judged or UNKNOWN in judged.values() or judged.get("convergence") == NOT_TESTED
+            unknown = (
+                judged.keys() <= {"no-crash"} or UNKNOWN in judged.values() or judged.get("convergence") == NOT_TESTED
+            )
             judged["verdict"] = UNKNOWN if unknown or self.is_doubtful() else VALID
         return judged
 
@@ -150,6 +153,7 @@ class LeaseTrial:
             return judged | {"verdict": INVALID}
         too_little = not judged or not self.run.lead_moved or not self.has_long_fault()
         unknown = UNKNOWN in judged.values() or too_little or is_incomplete(self.run)
+        unknown = unknown or exits.no_crash(self.run, [self.run], self.run.sorted) != VALID
         return judged | {"verdict": UNKNOWN if unknown else VALID}
 
     def has_long_fault(self) -> bool:

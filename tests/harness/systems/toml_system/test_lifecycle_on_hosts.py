@@ -82,3 +82,40 @@ def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobo
     folder = latest_run(tmp_path / "results")
     assert not [op for op in read(folder) if op.process == "nemesis"]
     assert check(folder).valid == "unknown"
+
+
+EXITING = r"""
+detect_s = 0.5
+start = '''
+echo "leader is n1 in epoch 7"; echo >> starts
+case {host}-$(wc -l < starts) in
+n2-1) trap 'echo "my lease is over"; exit 3' CONT;;
+n3-1) trap 'echo "panic: nil map"; kill -SEGV $$' CONT;;
+esac
+while :; do sleep 0.05; done'''
+
+[patterns]
+follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
+leads = 'leader is {id} in epoch (?P<epoch>\d+)'
+
+[[exits]]
+status = 3
+line = "lease is over"
+faults = ["pause"]
+"""
+"""After a pause, n2 exits by design, and n3 crashes."""
+
+
+def test_an_exit_by_design_is_restarted_and_any_other_breaks_no_crash(tmp_path: Path) -> None:
+    (tmp_path / "toy.toml").write_text(EXITING)
+    pause = Fault("f1", "pause", 0.2, 0.1, "followers")
+    Schedule(
+        seed=1, servers=3, duration_s=3.2, warm_up_s=0.1, majority_at_s=3.0, full_recovery_at_s=3.1, faults=(pause,)
+    ).save(tmp_path / "faults.json")
+    options = ("--system", tmp_path / "toy.toml", "--schedule", tmp_path / "faults.json")
+    result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path / "results")
+    folder = latest_run(tmp_path / "results")
+    summary = check(folder).summary
+    assert (result.returncode, summary.split(". ")[0]) == (1, "Invalid: n3 crashed"), result.stdout + result.stderr
+    assert all(text in summary for text in ("status 139 (SIGSEGV)", "panic: nil map", "exited by design 1 time."))
+    assert sorted(str(op.process) for op in read(folder) if op.f == "started") == ["n1", "n2", "n2", "n3"]

@@ -1,0 +1,65 @@
+"""What the output of a server says about an exit that nobody asked for: why, and whether it is the system's design.
+
+A server's definition lists the exits of its design as `exits`: [{"status": 3, "line": "lost quorum", "faults": [...]}].
+One matches if the status is the same, and the end of the output contains the text.  Either may be null.  Whether a
+fault permitted the exit is for the checker to decide.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Any
+
+from onethrone.nemesis.injector.errors import Refused
+
+TAIL_BYTES = 256 << 10
+"""How much of the output is searched for a panic.  A Go program prints the stack of each goroutine after that line."""
+MATCHED_LINES = 50
+"""Number of last lines in which the text of an exit by design may stand, besides the line of a panic."""
+QUOTED_LINES, QUOTED_CHARS = 4, 300
+OUR_PREFIX = "onethrone> "
+"""Begins the lines that our wrappers add to the output."""
+_PANIC = re.compile(r"""panic: |fatal error: |Exception in thread |thread '.*' panicked at |(#\s+)?SIG[A-Z]+[: ]""")
+
+
+def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any]:
+    """Returns the fields `last_lines` and `permitted_by` of the event `stopped`, unless they are empty.
+
+    `code` is negative for a signal.  The output of the process begins at byte `offset`.
+    """
+    lines = _tail(definition["stdout"], offset)
+    # Without a panic, the last line is the likeliest to say why.
+    cause = [line for line in lines if _PANIC.match(line)][-1:] or lines[-1:]
+    quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
+    ending, status = "\n".join([*cause, *lines[-MATCHED_LINES:]]), code if code >= 0 else 128 - code
+    kinds = {
+        kind
+        for design in definition.get("exits", [])
+        if design.get("status") in (None, status) and (design.get("line") or "") in ending
+        for kind in design["faults"]
+    }
+    fields = {"last_lines": [line[:QUOTED_CHARS] for line in quoted], "permitted_by": sorted(kinds)}
+    return {name: value for name, value in fields.items() if value}
+
+
+def _tail(path: str, offset: int) -> list[str]:
+    try:
+        with open(path, "rb") as output:
+            output.seek(max(offset, output.seek(0, os.SEEK_END) - TAIL_BYTES))
+            text = output.read(TAIL_BYTES).decode("utf-8", "replace")
+    except OSError:  # the exit is reported all the same
+        return []
+    return [line.rstrip() for line in text.splitlines() if line.strip() and not line.startswith(OUR_PREFIX)]
+
+
+def check(designs: object) -> None:
+    """Raises Refused unless this is a valid value of `exits`."""
+    if not isinstance(designs, list) or not all(map(_is_design, designs)):
+        raise Refused("server: exits: has to be a list of objects with faults, and a status or a line")
+
+
+def _is_design(design: object) -> bool:
+    if not isinstance(design, dict) or not isinstance(design.get("faults"), list):
+        return False
+    return all(isinstance(text, str) for text in [design.get("line") or "", *design["faults"]])
