@@ -50,7 +50,7 @@ def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Ca
     (thing,) = dry_run(capsys, "--system", "thing.toml")["targets"]
     assert "kill" in thing["fault_sets"]["all"]
     assert {"clock", "step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
-    assert thing["judged"] == ["unique-leader"]
+    assert thing["judged"] == ["unique-leader", "no-crash"]
     assert thing["unjudged"]["durability"] == "thing does not claim it"
     assert thing["unjudged"]["epochs"] == "a system file cannot provide the data for it"
 

@@ -66,7 +66,7 @@ ENDINGS = {
     "valid": Ending([], "valid", 0, "had one leader"),
     "invalid": Ending([two_leaders], "invalid", 1, "unique-leader"),
     "no leader": Ending([no_leader], "unknown", 2, "no leader was ever established"),
-    "no fault": Ending([without("kill", "partition")], "unknown", 2, "no fault was verified"),
+    "no fault": Ending([without("kill", "partition", "stopped")], "unknown", 2, "no fault was verified"),
     "no write": Ending([without("create", "read-all")], "unknown", 2, "acknowledged"),
     "no final read": Ending([without("read-all")], "unknown", 2, "durability"),
     "no acts": Ending([lambda story: story.drop("phase", at=5.0)], "unknown", 2, "convergence"),
