@@ -72,9 +72,10 @@ class SmallFaults:
     def __init__(self, run: RunOp) -> None:
         self.effects = 0
         """The effects that may be active, and are small."""
-        self._gradual = run.effects.all_of("degraded", "disk", *(["clock"] if run.lease is None else []))
+        self._gradual = run.effects.all_of("degraded", "disk", "clock")
         """The effects that can be small."""
-        self._detection_ns = run.detection_ns
+        self._detection_ns = min(run.detection_ns, run.lease.duration_ns // 4) if run.lease else run.detection_ns
+        """A candidate gives up on a request long before its lease ends, whatever the store's own timeouts are."""
         self._times = [0]
         self._sizes = [NOTHING]
 

@@ -501,7 +501,7 @@ class Size(msgspec.Struct, frozen=True, gc=False):
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
     """The share of the packets that it loses."""
     delay_s: Bound = 0.0
-    """The most by which it delays a packet, a sync or a timer."""
+    """The most by which it delays a packet, a sync or a timer, or by which a clock jumps."""
     drift: Bound = 0.0
     """The share by which a clock runs fast or slow."""
 

@@ -4,9 +4,10 @@ No lease can stop a paused process from acting once more, or survive a store tha
 as an overlap, is compared with the times that such causes cover.  The rules:
 
 1.  A pause that is long enough to cost the lease covers itself, and one grace after it.  More pauses earn no more.
-2.  A bent clock, a store that loses data, and a dead manager of a service that acts cover themselves and a tail.
-3.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
-4.  A cut, a refusal or a restart of the store excuses nothing.
+2.  A store that loses data, and a dead manager of a service that acts, cover themselves and a tail.
+3.  A bent clock covers as much of itself and a tail as it has gained or lost.  Another candidate's covers nothing.
+4.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
+5.  A cut, a refusal, a slow store or a restart of the store excuses nothing.
 
 Example: the lease and the grace are 15 s.  A is paused from 0 to 25 s, and B takes over at 17 s.
 
@@ -29,9 +30,9 @@ from onethrone.checker.results import Reason, seconds
 EXCUSES = {
     "paused": "a candidate was paused",
     "outlived": "a service outlived the candidate that manages it",
-    "clock": "a clock was wrong",
     "store-lost-data": "the store lost data",
     "no-store": "the candidates could not reach each other",
+    "clock": "a clock was wrong",
     "stalled": "a candidate stalled briefly",
 }
 """Each value of `Violation.excuse`, and a clause for it that follows "after"."""
@@ -130,7 +131,26 @@ class Excuses:
         if key not in self._others:
             self._others[key] = self._other_excuses(key)
         others = [(name, spans.touching(since, until)) for name, spans in self._others[key].items()]
-        return [("outlived" if self._lease.probed else "paused", paused), *others]
+        covers = [("outlived" if self._lease.probed else "paused", paused), *others]
+        return [*covers, ("clock", self._clock_errors(hosts, since, until, _union(covers)))]
+
+    def _clock_errors(self, hosts: Sequence[str], since: int, until: int, covered: Spans) -> list[Span]:
+        """The earliest parts of the suspect time that only wrong clocks cover, as far as their errors add up."""
+        concerned = {*hosts, *self._record.cluster.voters}
+        faults = [
+            fault
+            for fault in self._record.clock_faults
+            if fault.since <= until and fault.until + self._tail_ns >= since and concerned.intersection(fault.hosts)
+        ]
+        wrong = Spans((fault.since, fault.until + self._tail_ns) for fault in faults)
+        left_ns, parts = sum(fault.error_ns(until) for fault in faults), []
+        for gap_since, gap_until in covered.gaps(since, until) if faults else ():
+            for start, end in wrong.touching(gap_since, gap_until):
+                length_ns = min(left_ns, min(end, gap_until) - max(start, gap_since))
+                if length_ns > 0:
+                    parts.append((max(start, gap_since), max(start, gap_since) + length_ns))
+                    left_ns -= length_ns
+        return parts
 
     def _grace(self, pauses: Spans, since: int, allowance_ns: int) -> list[Span]:
         """The one grace that a host's pauses earn, if any."""
@@ -155,7 +175,6 @@ class Excuses:
         apart = [(since, until + min(until - since, BACKOFF_MAX_NS)) for since, until in record.spans("apart", *hosts)]
         return {
             "outlived": Spans(downs).extended(record.cluster.run.boot_ns + self._tail_ns),
-            "clock": Spans(record.spans("clock")).extended(self._tail_ns),
             "store-lost-data": Spans(record.spans("data-loss")).extended(self._tail_ns),
             "no-store": Spans(apart).extended(lease.takeover_ns),
         }

@@ -27,7 +27,7 @@ from onethrone.checker.leases.leaderships import Leadership, leaderships_of
 from onethrone.checker.leases.spans import Span, Spans, Switch
 from onethrone.checker.promises.interface import ALL_STATES
 from onethrone.checker.results import Violation
-from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Started, Stopped
+from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Size, Started, Stopped
 from onethrone.checker.time_account import EXCUSED, FAULTED, UNOBSERVED, WAITING
 
 RECORDS_MAX = 300_000
@@ -48,13 +48,32 @@ class Period:
     """One of the states of `checker.time_account`, except for `LED`."""
     able: list[str]
     """The candidates that can take over, if the state is `WAITING`."""
-    backoff_until: int
+    gray: list[str]
+    """The candidates that may win or keep the lease, and still fail to act."""
+    backoff_until: dict[str, int]
+    """By candidate."""
     crashed: list[str]
     """The servers of the store that are down, although no verified fault explains it."""
     in_doubt: bool
     """Whether something other than a verified fault may keep the candidates from acting."""
     faults: list[dict[str, Any]]
     """In the form of `Violation.faults`."""
+
+
+@dataclass(slots=True)
+class ClockFault:
+    """A fault of the clocks of these hosts, from its first op to its end.  Times are nanoseconds of the run."""
+
+    hosts: list[str]
+    size: Size | None
+    since: int
+    until: int = FOREVER
+
+    def error_ns(self, time: int) -> int:
+        """The most that a clock has gained or lost by this time."""
+        if self.size is None:
+            return FOREVER
+        return round(self.size.delay_s * 1e9 + self.size.drift * (min(time, self.until) - self.since))
 
 
 class LeaseRecord:
@@ -72,6 +91,8 @@ class LeaseRecord:
         self.ops: list[Op] = []
         """The candidates' `act`, `lead`, `want`, `started` and `stopped`, sorted."""
         self.periods: list[Period] = []
+        self.clock_faults: list[ClockFault] = []
+        """The small ones too."""
         self.actors: set[str] = set()
         """The hosts that acted before the phase `end`."""
         self.ended: int | None = None
@@ -93,8 +114,11 @@ class LeaseRecord:
         self._effects = (0, 0)
         self._drops = 0
         self._serves = False
-        self._disrupted_at: int | None = None
-        self._backoff_until = -FOREVER
+        self._disrupted_at: dict[str, int] = {}
+        self._backoff_until = dict.fromkeys(self.candidates, -FOREVER)
+        self._drops_of = {host: self._drops_that_concern(host) for host in self.candidates}
+        self._fault_state = (0, 0, 0, 0)
+        self._bending: dict[str, ClockFault] = {}
         self._losing: set[str] = set()
         """The faults that may lose synced data now."""
         self._exited: set[str] = set()
@@ -113,7 +137,7 @@ class LeaseRecord:
         """Returns the times in which a condition held.
 
         Args:
-            *condition: ("down", host), ("paused", host), ("clock",) or ("unknown",) for a possible effect; ("apart",
+            *condition: ("down", host), ("paused", host) or ("unknown",) for a possible effect; ("apart",
                 host, host), with sorted names, for a link that may be faulty; ("cut-off", host); or ("data-loss",).
         """
         return self._switches[condition].spans
@@ -161,7 +185,13 @@ class LeaseRecord:
         if is_step:
             self._note_step(op, value)
         self._note_effects(op.time)
-        self._note_period(op, is_step)
+        self._note_period(op, not self._is_slight() and is_step)
+
+    def _is_slight(self) -> bool:
+        """Whether the last op changed no effects but small ones, while there were some.  Call it once for each op."""
+        state = self.cluster.fault_state
+        before, self._fault_state = self._fault_state, (state.small.effects, state.possible, state.sure, state.verified)
+        return bool(before[0] or state.small.effects) and before[1:] == self._fault_state[1:]
 
     def _note_process(self, op: Op, host: str) -> None:
         if host in self.candidates:
@@ -177,8 +207,14 @@ class LeaseRecord:
             self.last_step = op.time
         if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
             self._losing.discard(step.fault)
+            if step.fault in self._bending:
+                self._bending.pop(step.fault).until = op.time
         elif step.forgets:
             self._losing.add(step.fault)
+        clocks = self.cluster.effects.of_kind("clock", step.effects_after)
+        if clocks and step.step == "start" and op.type != "fail" and step.fault not in self._bending:
+            self._bending[step.fault] = ClockFault(self.cluster.effects.hosts_in(clocks), step.size, op.time)
+            self.clock_faults.append(self._bending[step.fault])
         if (op.type, step.step) == ("ok", "start") and step.has_evidence:
             self._verified_at.setdefault(step.fault, op.time)
         elif step.step == "stop" and step.fault in self._verified_at:
@@ -193,7 +229,6 @@ class LeaseRecord:
         if (possible, sure) == self._effects:
             return
         self._effects = (possible, sure)
-        switches["clock",].set(bool(effects.of_kind("clock", possible)), time)
         switches["unknown",].set(bool(possible >> effects.unknown_from), time)
         cut_from, _ = effects.cut_links(sure)
         for host in self.candidates:
@@ -219,18 +254,29 @@ class LeaseRecord:
             self._seen = seen
             unexplained = bool(crashed) or fault_state.possible != fault_state.verified or op.type == "fail"
             in_doubt = unexplained and state != FAULTED and not fault_state.unanswered
+            gray, backoff_until = self._gray(fault_state.possible), dict(self._backoff_until)
             faults = cluster.active_faults()
-            self.periods.append(Period(op, cluster.now, state, able, self._backoff_until, crashed, in_doubt, faults))
+            self.periods.append(Period(op, cluster.now, state, able, gray, backoff_until, crashed, in_doubt, faults))
+
+    def _drops_that_concern(self, host: str) -> int:
+        """All `drops`, shifted to the lowest bits, except for those of other candidates if there is a store."""
+        effects, voters = self.cluster.effects, self.cluster.voter_set.voters
+        hosts = voters | effects.down[host] if voters else effects.downs
+        return effects.of_kind("drops", effects.between("drops", hosts))
 
     def _note_backoff(self, time: int, serves: bool) -> None:
         drops = self.cluster.effects.of_kind("drops", self.cluster.fault_state.possible)
-        relieved = bool(self._drops & ~drops) or (serves and not self._serves)
-        if relieved and self._disrupted_at is not None:
-            self._backoff_until = max(self._backoff_until, time + min(time - self._disrupted_at, BACKOFF_MAX_NS))
-        if serves and not drops:
-            self._disrupted_at = None
-        elif self._disrupted_at is None:
-            self._disrupted_at = time
+        if self.periods and (drops, serves) == (self._drops, self._serves):
+            return
+        for host, own in self._drops_of.items():
+            relieved = bool(self._drops & ~drops & own) or (serves and not self._serves)
+            if relieved and host in self._disrupted_at:
+                backoff_ns = min(time - self._disrupted_at[host], BACKOFF_MAX_NS)
+                self._backoff_until[host] = max(self._backoff_until[host], time + backoff_ns)
+            if serves and not drops & own:
+                self._disrupted_at.pop(host, None)
+            else:
+                self._disrupted_at.setdefault(host, time)
         self._drops, self._serves = drops, serves
 
     def _why_nobody_can(self) -> str:
@@ -246,7 +292,9 @@ class LeaseRecord:
     def _able(self, active: int, members: int) -> list[str]:
         """The candidates that can take over under the `active` effects, if these servers of the store serve."""
         run, effects = self.cluster.run, self.cluster.effects
-        if active >> effects.unknown_from or any(effects.of_kind(k, active) for k in ("degraded", "clock", "disk")):
+        voters = self.cluster.voter_set.voters
+        slow = effects.of_kind("clock", active) | effects.of_kind("disk", active)
+        if active >> effects.unknown_from or slow & voters or active & effects.between("degraded", voters):
             return []
         cut_from, _ = effects.cut_links(active)
 
@@ -255,6 +303,16 @@ class LeaseRecord:
             used = members if uses is None else members & sum(effects.down[server] for server in set(uses))
             return bool(used) and not used & cut_from[effects.position[host]]
 
-        impaired = effects.unhealthy(active)
-        unimpaired = [host for host in self.candidates if not impaired & effects.down[host]]
-        return list(filter(reaches_store, unimpaired)) if self.cluster.voters else unimpaired
+        impaired, gray = effects.unhealthy(active), self._gray(active)
+        unimpaired = [host for host in self.candidates if not impaired & effects.down[host] and host not in gray]
+        return list(filter(reaches_store, unimpaired)) if voters else unimpaired
+
+    def _gray(self, active: int) -> list[str]:
+        """The candidates with a gray clock or disk, and those that are not down and have a gray link to the store."""
+        effects = self.cluster.effects
+        gray = effects.of_kind("clock", active) | effects.of_kind("disk", active)
+        if degraded := active & effects.all_of("degraded"):
+            peers = self.cluster.voter_set.voters or effects.downs
+            apart_from, _ = effects.cut_links(degraded, degraded=True)
+            gray |= ~active & sum(effects.down[h] for h in self.candidates if apart_from[effects.position[h]] & peers)
+        return [host for host in self.candidates if gray & effects.down[host]]

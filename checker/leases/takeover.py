@@ -1,7 +1,8 @@
 """`takeover`: if a candidate can lead, somebody acts within the bound (docs/judging.md, "takeover").
 
 The clock runs while nobody acts, the store serves, and a candidate is able to reach it.  It starts again with every
-step of a fault, and with every new leader of the store.  It waits for two more things:
+step of a fault that is not small, and with every new leader of the store.  It stands while the store or the last
+holder is gray, since the lease may then be held without an act.  It waits for two more things:
 
 *   the back-off after a heal, since TCP and most clients wait as long again as the failure has lasted;
 *   one boot of the candidate, since many exit when they lose the lease.  A crash loop earns no more.
@@ -50,6 +51,9 @@ from onethrone.checker.time_account import (
 FOLDED_MAX_NS = 30 * 10**9
 """The longest time for which a candidate's acts may all be folded."""
 
+GRAY_RIVAL_LEASES = 2
+"""The leases by which a gray candidate may delay a takeover: it wins, fails to act, and its lease runs out."""
+
 TIMES_MAX = 1000
 """Maximum number of takeovers whose times the statistics list."""
 
@@ -74,6 +78,7 @@ class _Takeover:
         self._findings = findings
         self._cluster = cluster = record.cluster
         self._bound_ns = record.lease.takeover_ns
+        self._gray_rival_ns = GRAY_RIVAL_LEASES * record.lease.duration_ns
         self._acts = [op for op in record.ops if type(op.value) is Act]
         self._by_time = sorted(self._acts, key=lambda act: act.time)
         self._starts: dict[str, list[int]] = {host: [] for host in record.candidates}
@@ -119,16 +124,18 @@ class _Takeover:
     def _measure(self, period: Period, idle_since: int, until: int) -> int:
         """Runs the clock over the part of an idle time in a period that allows a takeover.  Returns the span's ns."""
         opened = max(idle_since, period.op.latest)
-        since = min(self._ready_at(host, opened, max(opened, period.backoff_until)) for host in period.able)
-        if since >= until:
+        since = min(self._ready_at(host, opened, max(opened, period.backoff_until[host])) for host in period.able)
+        if since >= until or any(act.process in period.gray for act in self._last_act(idle_since)):
             return 0
         cluster, hosts = self._cluster, frozenset(self._cluster.run.ensemble)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
-        parts = waits(since, until, starved, self._bound_ns)
+        bound_ns = cluster.fault_state.small.grown(self._bound_ns, since, until)
+        parts = waits(since, until, starved, bound_ns)
         self._longest_wait_ns = max([self._longest_wait_ns, *(wait.waited_ns for wait in parts)])
         overdue = [wait for wait in parts if wait.overdue_at is not None]
+        doubt = self._doubt(period, waits(since, until, starved, bound_ns + self._gray_rival_ns)) if overdue else None
         for wait in overdue:
-            self._accuse(wait, period, idle_since)
+            self._accuse(wait, bound_ns, period, idle_since, doubt)
         stretch = WaitingStretch(hosts, since)
         stretch.until = until
         if not overdue and (reason := stretch.reason_if_unexplained(cluster, self._bound_ns, "nobody acted")):
@@ -143,22 +150,32 @@ class _Takeover:
             position += 1
         return max(retries_at, starts[position - 1] + self._cluster.run.boot_ns) if position else retries_at
 
-    def _accuse(self, wait: Wait, period: Period, idle_since: int) -> None:
+    def _last_act(self, time: int) -> list[Op]:
+        """The last act up to this time, if there is one."""
+        position = bisect_right(self._by_time, time, key=lambda act: act.time)
+        return self._by_time[max(0, position - 1) : position]
+
+    def _accuse(self, wait: Wait, bound_ns: int, period: Period, idle_since: int, doubt: Reason | None) -> None:
         assert wait.overdue_at is not None
-        record = self._record
         could = "could reach the store" if self._cluster.voters else "could have taken over"
         message = (
             f"nobody acted for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
-            f"({wait.describe_bound(self._bound_ns)}), although {join_with_and(period.able)} {could}"
+            f"({wait.describe_bound(bound_ns)}), although {join_with_and(period.able)} {could}"
         )
-        position = bisect_right(self._by_time, idle_since, key=lambda act: act.time)
-        ops, span = [period.op, *self._by_time[max(0, position - 1) : position]], (wait.since, wait.until)
+        ops, span = [period.op, *self._last_act(idle_since)], (wait.since, wait.until)
         violation = self._findings.describe(NO_TAKEOVER, message, ops, period.able, wait.overdue_at, span)
-        violation.numbers = {**wait.numbers(self._bound_ns)}
-        doubt = assumed_lease(record) if record.lease.assumed and not record.lease.takeover_stated else None
+        violation.numbers = {**wait.numbers(bound_ns)}
         self._findings.accuse(violation, doubt, list(self._cluster.run.ensemble))
 
     # ---- doubts ----
+
+    def _doubt(self, period: Period, lenient: Sequence[Wait]) -> Reason | None:
+        """Why an overdue wait accuses nobody.  `lenient` are the waits of its span, with time for a gray rival."""
+        record = self._record
+        if period.gray and all(wait.overdue_at is None for wait in lenient):
+            message = f"{join_with_and(period.gray)} may have won the lease, and been kept from acting by a fault"
+            return Reason("gray-rival", message, tuple(period.gray))
+        return assumed_lease(record) if record.lease.assumed and not record.lease.takeover_stated else None
 
     def _add_up(self, spans_ns: Sequence[int], since: int, until: int) -> None:
         """Every step of a fault starts the clock again, also one that hinders nobody."""

@@ -66,7 +66,9 @@ class ServerClockFault(OnServers):
     def size(self, params: Params) -> dict[str, float] | None:
         if params["change"] == STROBE:
             return {"delay_s": params["period_ms"] / 1000}
-        return {"drift": abs(params["rate"] - 1)} if params["change"] == SKEW else None
+        if params["change"] == JUMP:
+            return {"delay_s": params["offset_ms"] / 1000}
+        return {"drift": abs(params["rate"] - 1) if params["change"] == SKEW else 1.0}
 
     def history_fields(self, params: Params) -> dict[str, Any]:
         """Whether the clock runs at the rate of true time while the fault lasts: a jump does not change the rate."""

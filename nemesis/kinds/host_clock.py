@@ -53,7 +53,9 @@ class HostClockFault(OnServers):
             raise FaultError("params", f"a {change} of a host's clock needs {_PARAM_OF_CHANGE[change]}, and no more")
 
     def size(self, params: Params) -> dict[str, float] | None:
-        return {"drift": abs(params["rate"] - 1)} if params["change"] == DRIFT else None
+        if params["change"] == JUMP:
+            return {"delay_s": abs(params["offset_ms"]) / 1000}
+        return {"drift": abs(params["rate"] - 1)}
 
     def history_fields(self, params: Params) -> dict[str, Any]:
         return {"runs_ordinarily": params["change"] == JUMP}

@@ -109,6 +109,8 @@ class Nemesis:
 
         effect = {"degraded" if kind == "degrade" else "drops": {a: [y for x, y in links if x == a] for a, _ in links}}
         f = {"degrade": "loss", "refuse": "refuse"}.get(kind, "partition")
+        if kind == "degrade" and self.count % 3 == 0:
+            return Fault(f, [effect], fields={"size": {"loss": 0.004}})  # too small to do anything here
         return Fault(f, [effect], lambda: active.extend(links), undo)
 
     def kill(self, kind: str, hosts: list[Host]) -> Fault:
@@ -156,7 +158,10 @@ class Nemesis:
             for host in hosts:
                 host.slow_clocks += change
 
-        return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1))
+        if self.count % 3 == 1:
+            return Fault("clock", effects, fields={"size": {"drift": 0.0625}})  # too small to do anything here
+        size = {"size": {"drift": 0.875}} if self.count % 3 else {}
+        return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1), size)
 
     def odd(self, hosts: list[Host]) -> Fault:
         """A slow disk, which does nothing here, or a pause under a name that the checkers do not know."""

@@ -544,6 +544,31 @@ def test_a_wrong_clock_is_an_excuse(host: str, jump: bool, stops_at: float, expe
     assert judge(story) == expected
 
 
+@pytest.mark.parametrize(("host", "size", "stops_at", "expected"), [
+    ("n2", {"drift": 0.5}, 27, "valid clock"),
+    ("n2", {"drift": 0.5}, 30, "overlap"),
+    ("n3", {"drift": 0.05}, 20.6, "valid clock"),
+    ("n3", {"drift": 0.05}, 21, "overlap"),
+    ("n1", {"delay_s": 2}, 22, "valid clock"),
+    ("n1", {"delay_s": 2}, 23, "overlap"),
+    ("n1", {"delay_s": 3600}, 41, "overlap"),
+    ("n4", {"drift": 3}, 21, "overlap"),
+])  # fmt: skip
+def test_a_clock_excuses_only_what_it_gained_or_lost(
+    host: str, size: Any, stops_at: float, expected: str, judge: Judge
+) -> None:
+    story = handover(stops_at)
+    story.effect("clock", [{"clock": [host]}], 12, 30, size=size)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize("effects", [[{"disk": ["n1"]}], [{"degraded": {"n1": ["n2", "n3", "n4"]}}]])
+def test_a_slow_store_excuses_no_overlap(effects: Any, judge: Judge) -> None:
+    story = handover(25)
+    story.effect("slow", effects, 12, 30, size={"delay_s": 20})
+    assert judge(story) == "overlap"
+
+
 @pytest.mark.parametrize(("volatile", "stops_at", "expected"), [
     (True, 25, "valid store-lost-data"), (True, 30, "overlap"), (False, 25, "overlap"),
 ])  # fmt: skip
@@ -730,12 +755,54 @@ def test_the_clock_waits_for_the_store_and_for_the_back_off(at: float, expected:
     ([{"drops": {"n1": ["n3"], "n4": ["n1"]}}], "valid"),
     ([{"paused": ["n3"]}, {"down": ["n4"]}], "valid"),
     ([{"paused": ["n3"]}], "no-takeover"),
-    ([{"degraded": {"n1": ["n2"]}}], "valid"),
+    ([{"degraded": {"n1": ["n2"]}}], "no-takeover"),
     ([{"paused": ["n1"]}], "valid"),
 ])  # fmt: skip
 def test_the_clock_runs_only_while_a_candidate_can_take_over(effects: Any, expected: str, judge: Judge) -> None:
     story = dead_leader(60)
     story.effect("fault", effects, 12, 50)
+    assert judge(story) == expected
+
+
+EVERY_LINK = [{"degraded": {"n1": ["n2", "n3", "n4"]}}]
+
+
+@pytest.mark.parametrize(("effects", "size", "at", "expected"), [
+    (EVERY_LINK, {"loss": 0.01}, 26, "valid"),
+    (EVERY_LINK, {"loss": 0.01}, 27, "no-takeover"),
+    (EVERY_LINK, {}, 26, "no-takeover"),
+    (EVERY_LINK, {"delay_s": 0.2}, 60, "no-takeover"),
+    (EVERY_LINK, {"delay_s": 0.3}, 60, "valid"),
+    ([{"disk": ["n1"]}], {"delay_s": 0.01}, 60, "no-takeover"),
+    ([{"disk": ["n1"]}], {"delay_s": 8}, 60, "valid"),
+    ([{"clock": ["n1", "n3", "n4"]}], {"drift": 0.01}, 60, "no-takeover"),
+    ([{"clock": ["n2"]}], {"drift": 3}, 60, "valid"),
+    ([{"clock": ["n4"]}], {"drift": 3}, 60, "no-takeover"),
+    ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 60, "no-takeover"),
+    ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 40, "unknown: gray-rival"),
+    ([{"degraded": {"n3": ["n4"]}}], {"loss": 0.5}, 40, "no-takeover"),
+])  # fmt: skip
+def test_a_fault_stops_the_clock_only_if_it_can_prevent_a_takeover(
+    effects: Any, size: Any, at: float, expected: str, judge: Judge
+) -> None:
+    story = dead_leader(at)
+    story.effect("fault", effects, 12, min(55, at + 5), size=size)
+    assert judge(story) == expected
+
+
+@pytest.mark.parametrize(("host", "expected"), [("n2", "valid"), ("n4", "no-takeover")])
+def test_a_gray_holder_may_keep_its_lease_and_not_act(host: str, expected: str, judge: Judge) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 13)
+    story.effect("loss", [{"degraded": {host: ["n1"]}}], 12, 55, size={"loss": 0.5})
+    story.acts("n3", 60, 70)
+    assert judge(story.finish(70)) == expected
+
+
+@pytest.mark.parametrize(("peers", "expected"), [("n4", "no-takeover"), ("n3 n4", "valid")])
+def test_only_a_candidate_that_was_cut_off_backs_off(peers: str, expected: str, judge: Judge) -> None:
+    story = dead_leader(35)
+    story.effect("partition", cut("n1", peers), 0.5, 11)
     assert judge(story) == expected
 
 

@@ -151,8 +151,8 @@ class Ensemble:
     complete_reports: bool
     boot_ns: int
     detection_s: float
-    gradual: tuple[str, ...]
-    """The effects that can be small."""
+    patience_s: float
+    """The time against which the sizes of faults are measured."""
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -180,7 +180,7 @@ class Ensemble:
             run.get("complete_reports") is not False,
             15 * 10**9 if (boot_s := (run.get("bounds") or {}).get("boot_s")) is None else round(boot_s * 1e9),
             detection_s,
-            ("degraded", "disk") if run.get("lease") else ("degraded", "disk", "clock"),
+            min(detection_s, run["lease"]["duration_s"] / 4) if run.get("lease") else detection_s,
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -252,9 +252,10 @@ def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Eff
     large, small = set(), []
     for effect in NOTHING.union(*(effects for effects, _ in faults)):
         sizes = [fields_of(fault.first).get("size") for effects, fault in faults if effect in effects]
-        limits = {"loss": 0.02 * min(1, ensemble.detection_s), "delay_s": ensemble.detection_s / 10, "drift": 0.1}
+        limits = {"loss": 0.02 * min(1, ensemble.patience_s), "delay_s": ensemble.patience_s / 10, "drift": 0.1}
         total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in limits}
-        if effect[0] in ensemble.gradual and None not in sizes and all(total[n] <= limits[n] + 1e-12 for n in limits):
+        is_gradual = effect[0] in ("degraded", "disk", "clock")
+        if is_gradual and None not in sizes and all(total[n] <= limits[n] + 1e-12 for n in limits):
             small.append(total)
         else:
             large.add(effect)

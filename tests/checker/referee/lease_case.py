@@ -224,6 +224,22 @@ class LeaseCase(Case):
         end = self.place(self.last_phase) if self.last_phase else FOREVER
         return len({act["process"] for act in self.acts if self.place(act) < end}) > 1
 
+    @cached_property
+    def clock_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
+        """The hosts, the size and the time of each."""
+        faults: list[tuple[set[str], Value | None, Interval]] = []
+        active: dict[str, int] = {}
+        for op in self.steps:
+            value = op["value"]
+            hosts = {host for effect in value.get("effects") or () for host in effect.get("clock") or ()}
+            if (op["type"], value["step"]) in (("ok", "stop"), ("fail", "start")):
+                if (n := active.pop(value["fault"], None)) is not None:
+                    faults[n] = (*faults[n][:2], (faults[n][2][0], op["time"]))
+            elif hosts and value["step"] == "start" and value["fault"] not in active:
+                active[value["fault"]] = len(faults)
+                faults.append((hosts, value.get("size"), (op["time"], FOREVER)))
+        return faults
+
     # What the store forgot
 
     @cached_property
@@ -302,12 +318,28 @@ class Suspect:
             excuses += [("outlived", (a, b + case.boot + case.tail)) for a, b in downs]
         if case.probed and case.last_phase:
             excuses.append(("outlived", (case.last_phase["time"], FOREVER)))
-        excuses += [("clock", (a, b + case.tail)) for a, b in case.possible(lambda effect: effect[0] == "clock")]
         excuses += [("store-lost-data", (a, b + case.tail)) for a, b in case.data_losses]
         if not case.voters:
             apart = case.possible(lambda effect: effect[0] in LINKS and set(effect[1:]) == set(self.hosts))
             excuses += [("no-store", (a, b + min(b - a, BACKOFF_MAX) + case.takeover)) for a, b in apart]
-        return excuses
+        return excuses + [("clock", time) for time in self.by_clocks([time for _, time in excuses])]
+
+    def by_clocks(self, covered: list[Interval]) -> Iterator[Interval]:
+        case, errors, times = self.case, 0.0, []
+        for hosts, size, (begin, end) in case.clock_faults:
+            if hosts & {*self.hosts, *case.voters} and touch((begin, end + case.tail), (self.since, self.until)):
+                times.append((begin, end + case.tail))
+                if size is None:
+                    errors = FOREVER
+                else:
+                    errors += round(
+                        size.get("delay_s", 0) * 1e9 + size.get("drift", 0) * (min(end, self.until) - begin)
+                    )
+        right = outside((self.since, self.until), times)
+        for begin, end in outside((self.since, self.until), [*covered, *right]):
+            if errors > 0 and begin < end:
+                yield begin, min(end, begin + errors)
+                errors -= end - begin
 
     def uncovered(self, times: Iterable[Interval]) -> float:
         return length(outside((self.since, self.until), times))

@@ -56,10 +56,23 @@ class Takeover:
         return Situation(self.case.ensemble, effects, effects, {host: host in up for host in self.hosts}, up).majority
 
     def able(self, effects: Effects, majority: Hosts | None) -> list[str]:
-        if majority is None or any(effect[0] in ("degraded", "clock", "disk", "anything") for effect in effects):
+        on_store = {effect[0] for effect in effects if set(effect[1:]) <= set(self.case.voters)}
+        if majority is None or on_store & {"degraded", "clock", "disk"} or any(e[0] == "anything" for e in effects):
             return []
         awake = [host for host in self.case.candidates if not effects & {("down", host), ("paused", host)}]
+        awake = [host for host in awake if not self.is_gray(host, effects)]
         return [host for host in awake if not self.case.voters or self.reaches(host, effects, majority)]
+
+    def is_gray(self, host: str, effects: Effects) -> bool:
+        peers = self.case.voters or self.case.candidates
+        lossy = any(effects & {("degraded", host, peer), ("degraded", peer, host)} for peer in peers)
+        return bool(effects & {("clock", host), ("disk", host)}) or (lossy and ("down", host) not in effects)
+
+    def is_slight(self, n: int) -> bool:
+        """Whether this op changed no effects but small ones, while there were some."""
+        pair = [snapshot.faults for snapshot in self.case.snapshots[max(0, n - 1) : n + 1]]
+        unchanged = len({(faults.possible, faults.sure, faults.verified) for faults in pair}) == 1
+        return unchanged and any(faults.small for faults in pair)
 
     def reaches(self, host: str, effects: Effects, majority: Hosts) -> bool:
         uses = self.case.value["ensemble"][host].get("uses")
@@ -86,7 +99,7 @@ class Takeover:
     @cached_property
     def periods(self) -> list[tuple[int, int | None]]:
         """The place of each one's first op, and that of the next one's."""
-        steps = set(map(self.case.place, self.case.steps))
+        steps = {n for n in map(self.case.place, self.case.steps) if not self.is_slight(n)}
         firsts = [n for n in range(len(self.states)) if n == 0 or n in steps or self.summary(n) != self.summary(n - 1)]
         return list(zip(firsts, [*firsts[1:], None], strict=True))
 
@@ -94,9 +107,16 @@ class Takeover:
         return self.greatest[first], self.greatest[-1 if over is None else over]
 
     @cached_property
-    def backoffs(self) -> dict[int, float]:
+    def backoffs(self) -> dict[str, dict[int, float]]:
+        return {host: self.backoffs_of(host) for host in self.case.candidates}
+
+    def backoffs_of(self, host: str) -> dict[int, float]:
         """The end of each, by the place of the op that relieves a disruption."""
-        drops = [{e for e in snapshot.faults.possible if e[0] == "drops"} for snapshot in self.case.snapshots]
+        hosts = {host, *(self.case.voters or self.case.candidates)}
+        drops = [
+            {effect for effect in snapshot.faults.possible if effect[0] == "drops" and hosts.issuperset(effect[1:])}
+            for snapshot in self.case.snapshots
+        ]
         ends, began = {}, None
         for n, op in enumerate(self.case.sorted):
             serves = self.serving[n] is not None
@@ -107,21 +127,25 @@ class Takeover:
 
     # Waits
 
-    def ready(self, host: str, since: float, t: float) -> float:
+    def ready(self, host: str, since: float, first: int) -> float:
+        t = max([since, *(until for n, until in self.backoffs[host].items() if n <= first)])
         starts = [latest(op) for op in self.case.reported([host], "started")]
         restarts = [start for start in starts if since < start <= t + self.case.takeover]
         counted = restarts[:1] or [start for start in starts if start <= since][-1:]
         return max([t, *(start + self.case.boot for start in counted)])
 
-    def measured(self, idle_times: list[Interval]) -> Iterator[Interval]:
+    def measured(self, idle_times: list[Interval]) -> Iterator[tuple[Interval, bool]]:
+        """Each span, and whether a candidate is gray in it."""
         case = self.case
         for first, over in self.periods:
-            able = self.able(case.snapshots[first].faults.possible, self.serving[first])
+            effects = case.snapshots[first].faults.possible
+            able = self.able(effects, self.serving[first])
+            gray = [host for host in case.candidates if self.is_gray(host, effects)]
             for begin, end in idle_times if able else ():
-                since = max(begin, latest(case.sorted[first]))
-                t = max([since, *(until for n, until in self.backoffs.items() if n <= first)])
-                start = min(self.ready(host, since, t) for host in able)
-                yield start, end if over is None else min(end, earliest(case.sorted[over]))
+                before = sorted((act for act in case.acts if act["time"] <= begin), key=lambda act: act["time"])
+                if not (before and before[-1]["process"] in gray):
+                    start = min(self.ready(host, max(begin, latest(case.sorted[first])), first) for host in able)
+                    yield (start, end if over is None else min(end, earliest(case.sorted[over]))), bool(gray)
 
     # What must be explained
 
@@ -158,14 +182,17 @@ class Takeover:
         guessed = case.assumed and not case.terms.get("takeover_stated")
         withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
         for idle in self.idle_times:
-            lengths = [end - begin for begin, end in self.measured([idle])]
+            lengths = [end - begin for (begin, end), _ in self.measured([idle])]
             judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover
-        for span in self.measured(self.idle_times):
-            ran_out = waits_run_out(case, self.hosts, span, case.takeover, [], [])
+        for span, has_gray_rival in self.measured(self.idle_times):
+            bound = case.grown(case.takeover, span)
+            ran_out = waits_run_out(case, self.hosts, span, bound, [], [])
+            long = waits_run_out(case, self.hosts, span, bound + 2 * case.lease, [], []) if has_gray_rival else ran_out
             for time in ran_out:
-                judgment.accuse("no-takeover", time, withdrawn=withdrawn or case.after_a_lost_sync(time))
+                judgment.accuse("no-takeover", time, withdrawn=withdrawn or not long or case.after_a_lost_sync(time))
             judgment.unknown |= not ran_out and not explains(case, Stretch(self.hosts, span, []), case.takeover)
-        completions = [(op["time"], op["time"]) for op in case.steps if op["type"] == "ok"]
+        firsts = [case.sorted[first] for first, _ in self.periods]
+        completions = [(op["time"], op["time"]) for op in firsts if op["process"] == "nemesis" and op["type"] == "ok"]
         stretches = [stretch for idle in self.idle_times for stretch in outside(idle, completions)]
         judgment.unknown |= not all(map(self.is_explained, stretches))
         return judgment
