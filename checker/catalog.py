@@ -21,7 +21,7 @@ from typing import get_args
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.promises.interface import Category, Promise, ViolationType
+from onethrone.checker.promises.interface import Category, PartOf, Promise, ViolationType
 from onethrone.checker.results import Severity
 
 MODULES = (
@@ -35,8 +35,8 @@ MODULES = (
     "promises.evidence",
     "promises.no_crash",
     "promises.convergence",
+    "promises.gray_failures",
     "promises.stepping_down",
-    "promises.partial_connectivity",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",
@@ -44,8 +44,8 @@ MODULES = (
 )
 """The modules in `checker` that declare a promise.  Results of the same category come in this order."""
 
-RENAMED = {"best-history": ("leader-history", "durability")}
-"""Names in the histories and run folders of version 0.1, and the promises that each stands for."""
+RENAMED = {"best-history": ("leader-history", "durability"), "partial-connectivity": ()}
+"""Names in the histories and run folders of earlier versions, and the promises that each stands for."""
 
 
 # ---- promises --------------------------------------------------------------------------------------------------------
@@ -101,6 +101,12 @@ def is_liveness(name: str) -> bool:
 def is_measured(name: str) -> bool:
     """Whether this promise is measured and never judged."""
     return name in promises() and promises()[name].category == "measured"
+
+
+def claimed_as(name: str) -> str:
+    """Returns the promise that a system claims, or disclaims, for this one: usually itself."""
+    check = promises()[name].check if name in promises() else None
+    return check.promise if isinstance(check, PartOf) else name
 
 
 def is_opt_in(name: str) -> bool:

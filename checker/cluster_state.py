@@ -30,6 +30,7 @@ from typing import Any
 
 from onethrone.checker.fault_effects import Effect
 from onethrone.checker.fault_state import FaultState
+from onethrone.checker.gray_faults import GrayFault
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
 from onethrone.checker.majority import VoterSet
@@ -182,6 +183,7 @@ class ClusterState(ServerStates):
         """The first op after this time, in ns, saves the state that precedes it in `due_snapshot`."""
         self.due_snapshot: tuple[ServerStates, list[dict[str, Any]]] | None = None
         """The servers and the active faults at `snapshot_due`."""
+        self._leaders_at_start: dict[str, tuple[str, ...]] = {}  # by active fault
         self._once_healthy = self._joins = 0
         self._unseen = self.effects.downs
         self._reports_followers = "convergence" not in run.unjudged
@@ -216,12 +218,11 @@ class ClusterState(ServerStates):
         times = self._report_times.get(op.process)
         if times is not None:
             error = op.time_error or 0
-            if time + error > times.settled:  # noqa: PLR1730
-                times.settled = time + error
-            if error > self.error_ns:  # noqa: PLR1730
-                self.error_ns = error
+            times.settled, self.error_ns = max(times.settled, time + error), max(self.error_ns, error)
             if op.f in ("started", "stopped"):
                 times.last_state = -FOREVER
+        elif op.process == "nemesis":
+            self._note_leaders(op.value.fault)
         if changed:
             self._unseen &= self.fault_state.unseen
             if self.fault_state.data.changes:
@@ -232,6 +233,12 @@ class ClusterState(ServerStates):
                     self.states[host] = None
                     self._set_role(op, host, None, False, False)
             self._update_health()
+
+    def _note_leaders(self, fault: str) -> None:
+        if fault not in self.fault_state.faults:
+            self._leaders_at_start.pop(fault, None)
+        elif fault not in self._leaders_at_start:
+            self._leaders_at_start[fault] = (*self.leading, *self.followers)
 
     def _note_changed_data(self, op: Op) -> None:
         fault_state, host = self.fault_state, str(op.process)
@@ -499,6 +506,8 @@ class ClusterState(ServerStates):
         silent = self.effects.hosts_in((self._unseen | self.health.maybe_restarted) & self.voter_set.voters)
         if silent and self.fault_state.possible == self.fault_state.verified:
             return f"no report had arrived from {', '.join(silent)}"
+        if self.fault_state.possible == self.fault_state.verified:
+            return "this history is too old to say whether its faults were large enough to explain that"
         return f"a fault may have been active that was never verified ({', '.join(self.fault_state.unverified())})"
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
@@ -510,6 +519,17 @@ class ClusterState(ServerStates):
         """Whether every voter's host was starved, and no voter was ever healthy on a host that was not."""
         starved = self.fault_state.starvation.periods
         return all(host in starved for host in self.voters) and not self._once_healthy & self.voter_set.voters
+
+    def gray_faults(self) -> dict[str, GrayFault]:
+        """Returns, by name, the faults that leave a member or link gray beside a healthy majority."""
+        if self.health.gray_majority is None:
+            return {}
+        gray = self.voter_set.effects_within_reach(self.fault_state.sure, self.health) & self.fault_state.possible
+        return {
+            name: GrayFault(fault, fault.possible & gray, self._leaders_at_start.get(name, ()))
+            for name, fault in self.fault_state.faults.items()
+            if fault.possible & gray
+        }
 
     def active_faults(self) -> list[dict[str, Any]]:
         """Returns the faults that may be active, in the form of `Violation.faults`."""

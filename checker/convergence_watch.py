@@ -14,7 +14,7 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 3.  until a client's write was acknowledged under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
-A group without a healthy majority needs no leader, so it is stable, unless a quorum is connected in part and has none.
+A group without a healthy majority needs no leader, so it is stable.  Beside something gray, any leader will do.
 A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
 of the other two.
@@ -248,7 +248,7 @@ class _Group:
     def stable(self) -> bool:
         """Whether the group has a leader now, or needs none."""
         cluster, phase = self.cluster, self.cluster.fault_state.phase
-        if not self._claims_convergence or cluster.health.partly_connected:
+        if not self._claims_convergence or cluster.health.gray_majority:
             return cluster.has_leader()
         if phase in RECOVERY_PHASES and phase not in self._convergence.recovered_phases:
             return False

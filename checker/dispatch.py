@@ -39,6 +39,7 @@ from onethrone.checker.promises.interface import (
     Checker,
     FromRecord,
     OpsReader,
+    PartOf,
     Promise,
 )
 from onethrone.checker.promises.no_crash import ExitRecord
@@ -280,7 +281,7 @@ class Dispatcher:
 
     def _checkers(self, cluster: ClusterState) -> dict[str, Checker]:
         checks = ((promise.name, promise.check) for promise in self.promises)
-        return {name: check(cluster) for name, check in checks if not isinstance(check, FromRecord)}
+        return {name: check(cluster) for name, check in checks if not isinstance(check, FromRecord | PartOf)}
 
     @property
     def _written_cluster(self) -> ClusterState:
@@ -313,6 +314,8 @@ class Dispatcher:
             check = promise.check
             if promise.name in checkers:
                 results[promise.name] = checkers[promise.name].finish()
+            elif isinstance(check, PartOf) and check.promise in checkers:
+                results[promise.name] = check.judge(checkers[check.promise])
             elif group is None and isinstance(check, FromRecord):
                 records = {type(record): record for record in (self.clients, self.lease_record, self.exits)}
                 results[promise.name] = check.judge(records[check.record], self.facts)

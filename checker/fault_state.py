@@ -61,7 +61,7 @@ class ActiveFault:
 
     def __init__(self, first: Op) -> None:
         self.f = first.f
-        self.since = first.time
+        self.since, self.until = first.time, FOREVER
         self.value: FaultOp = first.value
         self.hosts = self.value.hosts
         self.size = self.value.size
@@ -194,7 +194,7 @@ class FaultState:
         """The time, in ns, of the run's `end`."""
         self._heals: list[Op] = []
         """The `healed` reports that may have happened after the last `invoke`."""
-        self._faults: dict[str, ActiveFault] = {}
+        self.faults: dict[str, ActiveFault] = {}
         self._active_faults: list[dict[str, Any]] | None = None
 
     def feed(self, op: Op) -> bool:
@@ -232,11 +232,12 @@ class FaultState:
         else:
             self.unanswered.discard(name)
             self.events += op.type != "fail"
-        fault = self._faults.get(name)
+        fault = self.faults.get(name)
         if fault is None:
-            fault = self._faults[name] = ActiveFault(op)
+            fault = self.faults[name] = ActiveFault(op)
         if fault.step(op.type, value):
-            del self._faults[name]
+            del self.faults[name]
+            fault.until = op.time
         if changed := self.effects.of_kind("data", fault.possible):
             self.data.change(op, value, changed)
         if self._heals and op.type == "invoke":
@@ -265,7 +266,7 @@ class FaultState:
         if type(value) is Started:
             self.state_lost = down
             self._set_running(down, True)
-            for fault in self._faults.values():
+            for fault in self.faults.values():
                 fault.started(down)
         elif type(value) is Stopped:
             self._set_running(down, False)
@@ -273,7 +274,7 @@ class FaultState:
             self.last_stop = max(self.last_stop, op.latest)
         elif type(value) is Healed:
             self._heals = [*self._heals[1 - HEALS_MAX :], op]
-            for name, fault in self._faults.items():
+            for name, fault in self.faults.items():
                 if value.faults is None or name in value.faults:
                     fault.mark_healed(self.effects.all_on(host))
         else:
@@ -298,7 +299,7 @@ class FaultState:
     def _merge_faults(self, op: Op) -> None:
         possible = sure = verified = pending = 0
         has_sizes = False
-        for fault in self._faults.values():
+        for fault in self.faults.values():
             has_sizes = has_sizes or fault.size is not None
             possible |= fault.possible
             sure |= fault.sure
@@ -307,7 +308,7 @@ class FaultState:
             if fault.saved is not None:
                 pending |= fault.possible
         if has_sizes or self.small.effects:
-            faults, small = self._faults.values(), self.small
+            faults, small = self.faults.values(), self.small
             small.update(op.time, [(fault.possible, fault.size) for fault in faults])
             possible, pending = possible & ~small.effects, pending & ~small.effects
             sure &= ~small.among([(fault.sure, fault.size) for fault in faults])[0]
@@ -337,13 +338,13 @@ class FaultState:
     def unverified(self) -> list[str]:
         """Returns the faults with a possible effect that is not verified, each as "kind name"."""
         in_doubt = self.possible & ~self.verified
-        return [f"{fault.f} {name}" for name, fault in self._faults.items() if fault.possible & in_doubt]
+        return [f"{fault.f} {name}" for name, fault in self.faults.items() if fault.possible & in_doubt]
 
     def active_faults(self) -> list[dict[str, Any]]:
         """Returns the faults that may be active, in the form of `Violation.faults`."""
         if self._active_faults is None:
             self._active_faults = [
                 {"fault": name, "f": fault.f, "hosts": fault.hosts, "surely": fault.surely}
-                for name, fault in self._faults.items()
+                for name, fault in self.faults.items()
             ]
         return self._active_faults

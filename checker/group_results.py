@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, not_reported
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, Violation, not_reported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
@@ -90,14 +90,8 @@ def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]
     """Merges one promise's `results`, by group.  Messages get the group's name."""
     judged = {group: result for group, result in results.items() if result.judged}
     judged = {group: result for group, result in judged.items() if result.decides} or judged
-    violations = [
-        msgspec.structs.replace(
-            violation, message=f"{violation.message} ({_list_groups([group], labels)})", group=group
-        )
-        for group, result in results.items()
-        for violation in result.violations
-    ]
-    violations.sort(key=lambda violation: violation.time)
+    violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
+    known_limits = _merge_violations({group: result.known_limits for group, result in results.items()}, labels)
     return Result(
         promise,
         combine(result.valid for result in (judged or results).values()),
@@ -107,7 +101,18 @@ def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]
         _merge_stats(result.stats for result in results.values()),
         bool(judged),
         any(result.tested for result in (judged or results).values()),
+        known_limits=known_limits[:VIOLATIONS_MAX],
     )
+
+
+def _merge_violations(by_group: Mapping[str, list[Violation]], labels: Mapping[str, str]) -> list[Violation]:
+    """All by time, each with its group."""
+    violations = [
+        msgspec.structs.replace(one, message=f"{one.message} ({_list_groups([group], labels)})", group=group)
+        for group, of_group in by_group.items()
+        for one in of_group
+    ]
+    return sorted(violations, key=lambda violation: violation.time)
 
 
 def _merge_reasons(results: Mapping[str, Result], labels: Mapping[str, str]) -> list[Reason]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from onethrone.checker.history import Op
@@ -32,6 +32,7 @@ Overlap = tuple[int, int, int, int | None]
 """A time in which servers may have had one leader: (start in ns, its op, end in ns, its op or None if still open)."""
 
 _by_start = operator.attrgetter("since", "since_op")
+_by_event = operator.itemgetter(0, 1, 2)
 _by_ends = operator.itemgetter(0, 2)
 
 
@@ -145,6 +146,47 @@ class RoleIntervals:
             overlaps += common
         overlaps.sort(key=_by_ends)
         return overlaps
+
+    def may_have_been_led(
+        self, partners: Mapping[str, list[str]], is_quorum: Callable[[list[str]], bool], since: int, until: int
+    ) -> list[Overlap]:
+        """Like `may_have_converged`, but finds the times in which a quorum may have followed some leader.
+
+        Args:
+            partners: For each server that could lead, those that could follow it.
+            is_quorum: Whether these hosts are a quorum.
+            since: The start of the search, in nanoseconds of the run.
+            until: Its end.
+        """
+        near = {
+            host: [interval for interval in self.by_host[host] if interval.since <= until and interval.until >= since]
+            for host in partners
+        }
+        overlaps: list[Overlap] = []
+        for leader, lead in [(host, one) for host, intervals in near.items() for one in intervals if one.leads]:
+            own = [(max(lead.since, since), lead.since_op, lead.until, lead.until_op)]
+            times = {leader: own}
+            for host in partners[leader]:
+                times[host] = _intersect(own, _following([one for one in near[host] if not one.leads], lead))
+            overlaps += _with_quorum(times, is_quorum)
+        overlaps.sort(key=_by_ends)
+        return overlaps
+
+
+def _with_quorum(times: Mapping[str, list[Overlap]], is_quorum: Callable[[list[str]], bool]) -> list[Overlap]:
+    """Returns the times in which the hosts that are within one of their own disjoint `times` are a quorum."""
+    events = [(time[2 * ends], ends, host, time) for host in times for time in times[host] for ends in (0, 1)]
+    overlaps: list[Overlap] = []
+    present: list[str] = []
+    first: Overlap | None = None
+    for _, ends, host, time in sorted(events, key=_by_event):
+        present = [other for other in present if other != host] if ends else [*present, host]
+        if first is None and is_quorum(present):
+            first = time
+        elif first is not None and not is_quorum(present):
+            overlaps.append((first[0], first[1], time[2], time[3]))
+            first = None
+    return overlaps
 
 
 def joined(overlaps: list[Overlap]) -> list[Overlap]:

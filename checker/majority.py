@@ -82,31 +82,19 @@ class GroupHealth:
         """The voters that belong to some healthy, fully connected majority, apart or not."""
         self.gray_majority = None if self.members else voter_set.quorum(self.connected)
         """Those voters by name, if something gray is beside them; otherwise None."""
-        self.verified_majority = self.majority
-        """The majority that there would be if only verified faults had happened: no others, and no crashes."""
-        self.faulted = self.majority is None
+        self.verified = self.conditions
+        """The conditions that there would be if only verified faults had happened: no others, and no crashes."""
+        self.faulted = not self.connected
         """Whether verified faults and booting servers explain why there is no healthy majority."""
-        if verified != possible or self.crashed or unseen or maybe_restarted:
+        explaining = verified & ~voter_set.unsized
+        if explaining != possible or self.crashed or unseen or maybe_restarted:
             up = with_state | self.crashed | maybe_restarted
             offline = effects.downs & ~up | effects.paused(verified)
-            members = voter_set.majority(verified, verified, offline, up & ~effects.unhealthy(verified))
-            members, up = voter_set.without(members, recovering), up & ~recovering
-            self.verified_majority = voter_set.quorum(members)
-            self.faulted = not members and not (self.crashed and self._crashes_cost_the_quorum(voter_set, verified, up))
-        certain = possible == sure and fault_state.stopped | with_state == effects.downs
-        self.partly_connected = (
-            not self.members and certain and voter_set.connected_quorum(possible, healthy & ~recovering)
-        )
-        """Whether there is no healthy majority, no fault is in doubt, and yet a quorum of healthy voters is connected,
-        directly or through each other.
-        """
+            healthy = up & ~effects.unhealthy(verified)
+            self.verified = voter_set.conditions(verified, offline, healthy, recovering)
+            self.faulted = not voter_set.conditions(explaining, offline, healthy, recovering).connected
         self.quorate: dict[tuple[str, int], bool] = {}
         """The memo table of `ClusterState.may_have_quorum`, by leader and silent voters."""
-
-    def _crashes_cost_the_quorum(self, voter_set: VoterSet, verified: int, up: int) -> bool:
-        healthy = up & ~voter_set.effects.unhealthy(verified)
-        connected = voter_set.connected_quorum
-        return connected(verified, healthy) and not connected(verified, healthy & ~self.crashed)
 
 
 class VoterSet:
@@ -117,6 +105,8 @@ class VoterSet:
         self.effects = run.effects
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
+        self.unsized = self.effects.all_of("degraded") if run.known_limits is None else 0
+        """The effects that explain no outage, because the history is too old to say whether they were small."""
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
         self._grays: dict[tuple[int, int, int], Conditions] = {}
@@ -232,14 +222,25 @@ class VoterSet:
             silent |= cut_from[effects.position[host]]
         return self.quorum(self.voters & (~silent | effects.down[host])) is not None
 
-    def connected_quorum(self, possible: int, healthy: int) -> bool:
-        """Whether a quorum of `healthy` voters is connected, directly or through each other, despite `possible`
-        effects.
-        """
-        if self.quorum(self.voters & healthy) is None:
-            return False
-        cut_from, _ = self.effects.cut_links(possible, degraded=True)
-        return any(self.quorum(group) is not None for group in _components(self.voters & healthy, cut_from))
+    def effects_within_reach(self, sure: int, health: GroupHealth) -> int:
+        """Returns all effects on the voters that are neither offline nor cut off from the healthy majorities."""
+        effects, (_, cut) = self.effects, self.effects.cut_links(sure)
+        hosts = sum(group for group in _components(self.voters & ~health.offline, cut) if group & health.connected)
+        on_hosts = sum(hosts << effects.first[kind] for kind in ("clock", "disk", "data"))
+        return on_hosts | effects.between("drops", hosts) | effects.between("degraded", hosts)
+
+    def partners(self, conditions: Conditions) -> dict[str, list[str]]:
+        """For each voter that is not offline under these gray conditions, the other such voters that it reaches."""
+        effects, online = self.effects, self.voters & ~conditions.offline
+        cut_from, _ = effects.cut_links(conditions.links)
+        return {
+            host: effects.hosts_in(online & ~cut_from[effects.position[host]] & ~effects.down[host])
+            for host in effects.hosts_in(online)
+        }
+
+    def are_quorum(self, hosts: list[str]) -> bool:
+        """Whether these hosts, each named once, are a quorum."""
+        return self.quorum(sum([self.effects.down[host] for host in hosts])) is not None
 
     def quorum(self, hosts: int) -> frozenset[str] | None:
         """Returns the names of `hosts`, or None if they are not a quorum."""

@@ -262,7 +262,9 @@ def _check_run(run: RunOp) -> None:
         name
         for name, promise in promises.items()
         if name not in run.unjudged
-        if (promise.opt_in and name not in run.claimed) or (promise.needs_faults and not run.faults_known)
+        if (promise.opt_in and name not in run.claimed)
+        or (promise.needs_faults and not run.faults_known)
+        or catalog.claimed_as(name) in run.unjudged
     ]
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)

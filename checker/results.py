@@ -58,7 +58,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     `overlap` and the codes of tokens, the newer candidate."""
     excuse: str | None = None
     """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
-    For damage by a fault, `DATA_FAULT`; `faults` then has its causes."""
+    For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit"."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -90,6 +90,8 @@ class Result(msgspec.Struct):
     """False if the run never exercised the promise, so that it neither held nor broke."""
     description: str = ""
     """For a custom promise, the first paragraph of its docstring."""
+    known_limits: list[Violation] = []
+    """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
 
     @property
     def reasons(self) -> list[str]:

@@ -140,9 +140,9 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
 class KnownLimit(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A gray fault that a system is known not to survive (docs/judging.md, "Known limits").  All fields must match."""
 
-    kind: str
-    role: Literal["leader", "follower"]
-    """"leader" if a server that the fault was aimed at has led while it was active."""
+    kind: str = ""
+    role: Literal["leader", "follower"] | None = None
+    """"leader" if a server that the fault was aimed at leads when it begins."""
     shape: str = ""
     """Empty for a fault of servers."""
     port: int | None = None

@@ -20,7 +20,7 @@ from onethrone.checker.results import Reason, Result, Valid, Violation, format_d
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.checker.wording import PromiseSummary
+from onethrone.checker.wording import Phrases, PromiseSummary
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
@@ -111,14 +111,14 @@ def summarize(
         limits: The overlaps that no lease could have prevented.
     """
     summaries = _summaries(valid, results, words, limits)
-    unclaimed = _broken_unclaimed(results)
+    unclaimed, outages = _broken_unclaimed(results), known_limits(results.values())
     if valid is False:
         head = _summarize_invalid(list(results.values()), words)
     elif valid == "unknown":
         head = _one_part(_describe_unknown(reasons, results, words))
     else:
         held = _describe_held(summaries)
-        opening = "The claimed promises held" if unclaimed else "Valid"
+        opening = "The claimed promises held" if unclaimed else "Otherwise" if outages else "Valid"
         head = _summarize_valid(opening, held, [name for name in results if name in unjudged], facts)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
@@ -134,8 +134,30 @@ def summarize(
             head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
         else:
             parts.append(f"Also, {broken}: {first}")
+    if outages:
+        head = _with_known_limits(head, valid, outages, results, words)
     details = append_sentences(head, *(part for part in parts if part != longest)).details
     return append_sentences(head, *parts)._replace(details=details)
+
+
+def known_limits(results: Collection[Result]) -> list[Violation]:
+    """Returns the outages that a known limit covers, longest first."""
+    outages = [outage for result in results for outage in result.known_limits]
+    return sorted(outages, key=lambda outage: -outage.numbers.get("duration_s", 0))
+
+
+def _with_known_limits(
+    head: Summary, valid: Valid, outages: Sequence[Violation], results: Mapping[str, Result], words: Vocabulary
+) -> Summary:
+    """A known limit stands in the first line.  If nothing is worse, it is the headline."""
+    worst = outages[0]
+    damage = catalog.violation_types()[worst.code].damage(Phrases([worst], results[worst.promise], words))
+    more = f" (and {plural(len(outages) - 1, 'more outage')})" if len(outages) > 1 else ""
+    limit = f"a known limit: {damage[0].lower()}{damage[1:]}{more}"
+    if valid is not True:
+        return append_sentences(head, f"Also, {limit}.")
+    headline, what = f"Valid, but for {limit}", f"At {seconds(worst.time)} s: {worst.message}."
+    return Summary(f"{headline}. {what} {head.text}", headline, f"{what} {head.text}")
 
 
 def append_sentences(head: Summary, *sentences: str) -> Summary:

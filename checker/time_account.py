@@ -2,15 +2,15 @@
 
 The model (docs/judging.md, "The account of time").  Each instant, by the `time` of the ops, is in exactly one state:
 
-`led`           the healthy majority has converged, stalled hosts aside; or there is none, but the group has a leader
-`waiting`       the healthy majority has not converged
-`faulted`       verified faults, and servers that boot, leave no majority that could converge
+`led`           the healthy majority has converged, stalled hosts aside; or none is apart, but the group has a leader
+`waiting`       the healthy majority has not converged; or it is beside something gray, and the group has no leader
+`faulted`       verified faults, and servers that boot, leave no healthy, fully connected majority
 `excused`       as `waiting`, while a member's host is starved; or a step of the nemesis is still unanswered
 `unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
 
-A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes the
-majority's members, or a server that we stopped rejoins it.  It goes on after a brief leadership, whose time does not
-count (`checker.promises.convergence`).  Nothing else ends it:
+A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes who is
+healthy, or a server that we stopped rejoins.  It goes on after a brief leadership, whose time does not count
+(`checker.promises.convergence`).  Nothing else ends it:
 
     state      led | waiting | excused | waiting | unobserved | faulted | waiting | led
     stretch        |<---------------------------------------->|         |<------->|
@@ -33,6 +33,7 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse, waits
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.majority import NO_MAJORITY
 from onethrone.checker.results import Reason, seconds
 from onethrone.checker.schema import Stopped
 
@@ -76,6 +77,8 @@ class WaitingStretch:
         """What else is unknown about a part of it, for a message."""
         self.code = "in-doubt"
         """The code of the reason that `in_doubt` gives."""
+        self.is_gray = False
+        """Whether something gray was beside the majority, so that it concerns `gray-failures`."""
 
     def reason_if_unexplained(self, cluster: ClusterState, bound_ns: int, subject: str) -> Reason | None:
         """Decides whether the stretch counts as within the bound (docs/judging.md, "Explaining long stretches").
@@ -138,8 +141,8 @@ class TimeAccount:
         """None before the first server starts, and after the run has stopped a quorum at its end."""
         self.totals_ns = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
         """The time spent in each state."""
-        self.converged = False
-        """Whether the healthy majority has converged."""
+        self.converged = self.has_leader = False
+        """Whether the healthy majority has converged, and whether some server leads a quorum."""
         self.leaderless_since: int | None = None
         """The run time, in ns, since which the group has had no leader; None while it has one."""
         self.longest_outage = (0, 0)
@@ -166,8 +169,8 @@ class TimeAccount:
         self._pending = False
         self._interrupted: WaitingStretch | None = None
         """The stretch before the current leadership, which goes on if that turns out to be brief."""
-        self._members: frozenset[str] | None = None
-        """The majority that verified faults left when the clock last started."""
+        self._conditions = NO_MAJORITY
+        """The conditions that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
         self._booting, self._unseen = 0, cluster.servers  # sets of hosts
         self._boot_since: dict[str, int] = {}
@@ -183,11 +186,11 @@ class TimeAccount:
         if op.type == "ok" and op.value.step == "start" and op.value.has_evidence:
             self._end_interrupted()
         self.converged = bool(cluster.followers) and cluster.converged()
-        has_leader = self.converged or (bool(cluster.followers) and cluster.has_leader())
+        self.has_leader = has_leader = self.converged or (bool(cluster.followers) and cluster.has_leader())
         now = cluster.now if cluster.now > cluster.created else cluster.created
         health = cluster.health
         if changed and (
-            health.verified_majority is not self._members
+            health.verified != self._conditions
             or health.booting
             or self._booting
             or self._boot_ns
@@ -202,8 +205,8 @@ class TimeAccount:
         stalled = cluster.fault_state.starvation.stalled
         if self.converged or (has_leader and (not health.members or (stalled and cluster.converged(stalled)))):
             state = LED
-        elif health.members:
-            state = EXCUSED if health.members & cluster.fault_state.starvation.now else WAITING
+        elif health.connected:
+            state = EXCUSED if health.connected & cluster.fault_state.starvation.now else WAITING
         elif health.faulted:
             state = FAULTED
         else:
@@ -223,9 +226,9 @@ class TimeAccount:
         self._opened_at, self._is_open = self._opened_at or now, False
 
     def _note_fault_state(self, op: Op, now: int) -> None:
-        """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
+        """Opens and closes the account, times the boots, and ends the stretch if the conditions changed."""
         cluster, fault_state, voter_set = self.cluster, self.cluster.fault_state, self.cluster.voter_set
-        booting, members = cluster.health.booting, cluster.health.verified_majority
+        booting, conditions = cluster.health.booting, cluster.health.verified
         stopped = type(op.value) is Stopped
         if stopped and fault_state.phase == "end" and not voter_set.quorum(voter_set.voters & ~fault_state.stopped):
             self.close(now)
@@ -235,10 +238,10 @@ class TimeAccount:
             return
         if booting != self._booting or self._unseen or self._boot_ns or (booting and fault_state.verified):
             self._time_boots(now)
-        if members != self._members and (
+        if conditions != self._conditions and (
             op.type == "ok" or cluster.joined is op or (stopped and not fault_state.unanswered)
         ):
-            self._members = members
+            self._conditions = conditions
             self._end_stretch(now)
 
     def _enter(self, state: str | None, now: int) -> None:
@@ -252,7 +255,8 @@ class TimeAccount:
         else:
             if self._interrupted is not None:
                 self._resume_stretch(self._interrupted, now)
-            hosts = cluster.majority or cluster.health.verified_majority or frozenset(cluster.voters)
+            health = cluster.health
+            hosts = cluster.voter_set.quorum(health.connected or health.verified.connected) or frozenset(cluster.voters)
             if self._pending:
                 self._end_pending(now)
             if self.stretch is None:
@@ -260,11 +264,12 @@ class TimeAccount:
             stretch = self.stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
-            if cluster.health.crashed:
+            stretch.is_gray = stretch.is_gray or health.gray_majority is not None
+            if health.crashed:
                 stretch.crashed = sorted({*stretch.crashed, *cluster.effects.hosts_in(cluster.health.crashed)})
             if state == UNOBSERVED:
                 stretch.in_doubt = cluster.describe_doubt()
-            self._pending = state == EXCUSED and cluster.majority is None
+            self._pending = state == EXCUSED and not health.connected
         self.state, self._state_since = state, now
 
     def _end_pending(self, now: int) -> None:
@@ -287,7 +292,7 @@ class TimeAccount:
         """Goes on with the stretch if the leadership that ends now was brief.  A pending step may have ended it."""
         cluster, led_since = self.cluster, stretch.until
         lasting_at = led_since + cluster.run.detection_ns
-        by_us = cluster.fault_state.phase == "end" or bool(cluster.fault_state.unanswered and cluster.majority)
+        by_us = cluster.fault_state.phase == "end" or bool(cluster.fault_state.unanswered and cluster.health.connected)
         lasted = now >= lasting_at or cluster.writes.served(led_since, lasting_at)
         if lasted or by_us or len(stretch.brief) >= SPANS_MAX:
             self._end_interrupted()

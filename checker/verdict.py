@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, custom, group_results, inconclusive, summary
+from onethrone.checker import catalog, custom, gray_faults, group_results, inconclusive, summary
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
@@ -112,6 +112,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         )
 
     @property
+    def known_limits(self) -> list[Violation]:
+        """The outages that a known limit covers, longest first.  They break no promise."""
+        return summary.known_limits(self.results)
+
+    @property
     def worst_first(self) -> list[Violation]:
         """The same violations, worst first.  Reports number them in this order, from 1."""
         return worst_first(self.results)
@@ -147,8 +152,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            if not plain["description"]:
-                del plain["description"]
+            for name in ("description", "known_limits"):
+                if not plain[name]:
+                    del plain[name]
         damage = [damage._asdict() for damage in self.damage]
         return fields | ({"damage": damage} if damage else {}) | {"reasons": self.reasons, "results": by_name}
 
@@ -247,6 +253,8 @@ def _finish_group(
             continue
         inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
         inconclusive.withdraw_after_lost_sync(result, dispatcher.facts)
+        if result.judged:
+            gray_faults.apply_limits(result, run)
         is_unclaimed_liveness = promise.category == "liveness" and not result.judged
         if damage is not None and not is_unclaimed_liveness:
             damage.set_aside(result, group)

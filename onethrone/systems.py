@@ -20,6 +20,7 @@ Example:
     ```
 """
 
+from onethrone.checker.schema import KnownLimit
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import (
@@ -105,6 +106,7 @@ __all__ = [
     "Heartbeat",
     "HostTime",
     "Inspection",
+    "KnownLimit",
     "LogFormat",
     "LogParser",
     "MessageReader",

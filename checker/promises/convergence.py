@@ -24,8 +24,8 @@ allow it.  Only the rest of the window counts as time without a leader, so no cl
 be about a time that has already passed when it is sorted in, and may even have ended a window before the op that closed
 it.  So stretches are judged two minutes (`SETTLED_NS`) later.
 
-A degraded link (loss, rate, delay, ...) within M suspends the promise: no window is open while one may be active.  A
-degraded link between M and the rest changes nothing, since they are cut anyway.
+A small fault changes nothing but the bound, which grows by what it can add (`checker.fault_sizes`).  Beside a gray
+member or link there is no such M.  Those windows are judged here too, but belong to `gray-failures`.
 
 The bound is the run's `bounds.convergence_s`.  In a history that does not state it (version 0.1) it is
 
@@ -55,8 +55,10 @@ from typing import Any, Final, NamedTuple
 from onethrone.checker.cluster_state import ClusterState, ServerStates
 from onethrone.checker.cross_check import Naming, SuspectedViolation, find_namings
 from onethrone.checker.excuses import Excuse
+from onethrone.checker.gray_faults import describe, with_gray
 from onethrone.checker.history import Op
-from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, joined, may_follow
+from onethrone.checker.intervals import FOREVER, LeaderRef, Overlap, RoleInterval, joined, may_follow
+from onethrone.checker.majority import NO_MAJORITY
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
@@ -97,11 +99,30 @@ class Snapshot(NamedTuple):
     faults: list[dict[str, Any]]
 
 
+class Tally:
+    """What the windows of one promise have shown."""
+
+    def __init__(self) -> None:
+        self.suspects: list[LeaderlessPeriod] = []
+        self.overflow = 0
+        """Suspects beyond those that are kept."""
+        self.windows = 0
+        self.short = 0
+        """Windows that ended before their bound, without convergence."""
+        self.proving = 0
+        """Windows in which the majority may have converged."""
+        self.longest_ns = 0
+
+
 class Window:
     """An unbroken time, from `start` in ns, in which the same majority must have a leader."""
 
-    def __init__(self, majority: frozenset[str], start: int, op_index: int) -> None:
+    def __init__(self, cluster: ClusterState, majority: frozenset[str], start: int, op_index: int) -> None:
         self.majority = majority
+        self.conditions = cluster.health.conditions
+        self.is_gray = cluster.majority is None
+        self.gray = cluster.gray_faults()
+        """The faults that have left something gray beside the majority so far, by name."""
         self.opened = start
         self.leaderless_since = start
         """The start, in ns, of the first stretch without a leader that has not been judged yet."""
@@ -128,6 +149,7 @@ class LeaderlessPeriod(SuspectedViolation):
     def __init__(self, window: Window, until: int) -> None:
         super().__init__(window.majority, window.leaderless_since, until, [*window.failed_steps, *window.brief])
         self.brief = window.brief
+        self.is_gray, self.gray = window.is_gray, list(window.gray.values())
         self.first_op = window.leaderless_op
         self.ops: list[int] = []
         self.faults: list[dict[str, Any]] = []
@@ -152,6 +174,8 @@ class LeaderlessPeriod(SuspectedViolation):
 
     def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
         """Whether, by the reports, the server had no leader among the members while the write was in progress."""
+        if self.is_gray:  # some leader had a quorum, and that is all that was asked
+            return True
         leaders = [
             interval
             for host in self.hosts
@@ -183,23 +207,16 @@ class Convergence:
         self.cluster = cluster
         self.bound_ns = bound_ns(cluster.run)
         self.account = TimeAccount(cluster, self.bound_ns)
-        self.suspects: list[LeaderlessPeriod] = []
-        self.overflow = 0
-        """Suspects beyond those that are kept."""
+        self.apart, self.gray = Tally(), Tally()
+        """Of the windows of `convergence`, and of those of `gray-failures`."""
         self.window: Window | None = None
         self.closed: deque[Window] = deque()
         """Windows that are over and not judged yet."""
-        self.windows = 0
-        self.short = 0
-        """Windows that ended before their bound, without convergence."""
-        self.proving = 0
-        """Windows in which the majority may have converged."""
-        self.longest_ns = 0
         self.recovered_phases: set[str] = set()
         """The recovery phases in which a majority was seen converged after the phase's last fault started."""
         self.imprecise_op: int | None = None
         """The index of a report that may be more than `SETTLED_NS` older than the ops sorted before it."""
-        self._majority: frozenset[str] | None = None
+        self._conditions = NO_MAJORITY
         self._starved = 0
         """The hosts whose starvation alone kept full recovery from being shown."""
         self._leaders_revision = -1
@@ -232,8 +249,8 @@ class Convergence:
             and cluster.may_precede_a_stop(op, self.window.opened)
         ):
             self._close(op)
-            self._majority = None
-        if self._majority is not cluster.majority:
+            self._conditions = NO_MAJORITY
+        if self._conditions != cluster.health.conditions or op.process == "nemesis":
             self._open_or_close(op)
         if cluster.now > cluster.next_review:
             cluster.next_review = cluster.now + SETTLED_NS
@@ -267,7 +284,7 @@ class Convergence:
         if self._leaders_revision != cluster.leaders_revision:
             before, opened = self._converged, self._leaders_revision < 0
             self._leaders_revision = cluster.leaders_revision
-            self._converged = self.account.converged
+            self._converged = self.account.has_leader if window.is_gray else self.account.converged
             if self._converged:
                 if opened or not before:
                     due = cluster.snapshot_due
@@ -279,7 +296,7 @@ class Convergence:
                 since = window.leaderless_since if opened else op.latest
                 cluster.snapshot_due = since + self.bound_ns
         fault_state = cluster.fault_state
-        if self._converged and fault_state.phase in RECOVERY_PHASES and not fault_state.unanswered:
+        if self._converged and fault_state.phase in RECOVERY_PHASES and not (fault_state.unanswered or window.is_gray):
             whole = (
                 len(window.majority) + cluster.absent.bit_count() == len(cluster.voters) and not fault_state.possible
             )
@@ -307,21 +324,29 @@ class Convergence:
                 window.closed, window.closed_op = earliest, op.index
 
     def _open_or_close(self, op: Op) -> None:
-        self._majority = majority = self.cluster.majority
-        if self.window is not None and self.window.majority != majority:
+        cluster = self.cluster
+        if self._conditions == cluster.health.conditions:
+            if self.window is not None and self.window.is_gray:
+                self.window.gray |= cluster.gray_faults()
+            return
+        self._conditions, majority = cluster.health.conditions, cluster.majority or cluster.health.gray_majority
+        if self.window is not None:
             self._close(op)
-        if self.window is None and majority is not None:
-            start = self.cluster.settled(op, majority)
-            self.window = self._reopened(op, majority, start) or Window(majority, start, op.index)
-            self.windows += not self.window.failed_steps
+        if majority is not None:
+            start = cluster.settled(op, majority)
+            self.window = self._reopened(op, start) or Window(cluster, majority, start, op.index)
+            self._tally(self.window).windows += not self.window.failed_steps
             self._leaders_revision = -1
 
-    def _reopened(self, op: Op, majority: frozenset[str], start: int) -> Window | None:
+    def _tally(self, window: Window) -> Tally:
+        return self.gray if window.is_gray else self.apart
+
+    def _reopened(self, op: Op, start: int) -> Window | None:
         """The last window, if only steps of the nemesis that failed have interrupted it."""
         if op.type != "fail" or not self.closed:
             return None
         window = self.closed[-1]
-        if window.majority != majority or window.events != self.cluster.events:
+        if window.conditions != self._conditions or window.events != self.cluster.events:
             return None
         if self.cluster.now - window.closed > FAILED_STEP_MAX_NS or len(window.failed_steps) >= SPANS_MAX:
             return None
@@ -360,8 +385,7 @@ class Convergence:
         window.leaderless_since = max(window.leaderless_since, intervals.dropped_until)
         window.brief = []
         ahead = min(window.closed, until + self.cluster.run.detection_ns)  # to see whether the last leader lasts
-        leaderships = joined(intervals.may_have_converged(window.majority, window.leaderless_since, ahead))
-        for start, start_op, end, end_op in leaderships:
+        for start, start_op, end, end_op in joined(self._leaderships(window, ahead)):
             if start > max(until, window.leaderless_since):
                 break
             window.may_have_converged = True
@@ -375,6 +399,13 @@ class Convergence:
                 if end <= until and end_op is not None:
                     window.leaderless_op = end_op
 
+    def _leaderships(self, window: Window, until: int) -> list[Overlap]:
+        intervals, voter_set = self.cluster.intervals, self.cluster.voter_set
+        if not window.is_gray:
+            return intervals.may_have_converged(window.majority, window.leaderless_since, until)
+        partners = voter_set.partners(window.conditions)
+        return intervals.may_have_been_led(partners, voter_set.are_quorum, window.leaderless_since, until)
+
     def _judge_window(self, window: Window) -> None:
         """Judges a window that is over."""
         self._judge_stretches(window, window.closed)
@@ -382,35 +413,38 @@ class Convergence:
             window, window.closed, window.closed_op, ENDED if window.closed_op is None else "until the majority changed"
         )
         if window.may_have_converged:
-            self.proving += 1
+            self._tally(window).proving += 1
         elif not window.accused:
-            self.short += 1
+            self._tally(window).short += 1
 
     def _judge(self, window: Window, now: int, op_index: int | None, ending: str) -> None:
         """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
-        cluster = self.cluster
+        cluster, tally = self.cluster, self._tally(window)
         until = min(now, cluster.horizon)
-        if until - window.leaderless_since <= self.longest_ns:
+        if until - window.leaderless_since <= min(tally.longest_ns, self.bound_ns):
             return
         suspect = LeaderlessPeriod(window, until)
         waited_ns = max((wait.waited_ns for wait in suspect.waits(cluster, self.bound_ns)), default=0)
         if waited_ns <= suspect.grown(cluster, self.bound_ns):
-            self.longest_ns = max(self.longest_ns, waited_ns)
+            tally.longest_ns = max(tally.longest_ns, waited_ns)
             return
         window.accused = True
-        if len(self.suspects) >= SPANS_MAX:
-            self.overflow += 1
+        if len(tally.suspects) >= SPANS_MAX:
+            tally.overflow += 1
             return
         members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._snapshot(window)
-        suspect.ending, suspect.description = ending if until == now else ENDED, _describe_members(servers, members)
+        suspect.ending = ending if until == now else ENDED
+        suspect.description = (
+            servers.describe(cluster.voters) if window.is_gray else _describe_members(servers, members)
+        )
         suspect.leaders = sum(host in members for host in servers.leading)
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
             suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in members}
             suspect.boots = self.account.boots
-        self.suspects.append(suspect)
+        tally.suspects.append(suspect)
 
     def _snapshot(self, window: Window) -> tuple[ServerStates, list[dict[str, Any]]]:
         """Returns the servers and faults during the latest stretch, or from the nearest snapshot."""
@@ -422,17 +456,23 @@ class Convergence:
     @property
     def violations(self) -> Violations:
         """The violations in the time that has been judged so far."""
-        violations = Violations(PROMISE.name)
-        for suspect in self.suspects:
-            members = sorted(suspect.hosts, key=self.cluster.run.sid)
-            bound_ns = suspect.grown(self.cluster, self.bound_ns)
-            for wait in suspect.waits(self.cluster, self.bound_ns):
+        return self._violations(self.apart, PROMISE.name, NO_LEADER)
+
+    def _violations(self, tally: Tally, promise: str, kind: ViolationType) -> Violations:
+        cluster, violations = self.cluster, Violations(promise)
+        for suspect in tally.suspects:
+            members = sorted(suspect.hosts, key=cluster.run.sid)
+            bound_ns = suspect.grown(cluster, self.bound_ns)
+            for wait in suspect.waits(cluster, self.bound_ns):
                 if wait.overdue_at is not None:
+                    faults = with_gray(suspect.faults, suspect.gray, cluster.effects, wait.since, wait.overdue_at)
                     ending = suspect.ending if wait.until == suspect.until else "and longer"
                     brief = sum(wait.since <= led.since < wait.until for led in suspect.brief)
-                    fell = f"{plural(brief, 'leader')} fell within {seconds(self.cluster.run.detection_ns)} s; "
+                    fell = f"{plural(brief, 'leader')} fell within {seconds(cluster.run.detection_ns)} s; "
+                    beside = f"beside {describe(faults)}, " if tally is self.gray else ""
+                    leader = "lasting leader" if brief else "leader" if beside else "common leader"
                     message = (
-                        f"{', '.join(members)} had no {'lasting' if brief else 'common'} leader "
+                        f"{beside}{', '.join(members)} had no {leader} "
                         f"for {seconds(wait.until - wait.since)} s "
                         f"({ending}; {wait.describe_bound(bound_ns)}; from op {suspect.first_op}): "
                         f"{fell if brief else ''}{suspect.description}"
@@ -441,9 +481,9 @@ class Convergence:
                     numbers["brief_leaders"] = brief or None
                     numbers["leaders"] = suspect.leaders or None
                     numbers["recovered_s"] = seconds(wait.until) if ending == RECOVERED else None
-                    ops, span = suspect.ops, (wait.since, wait.until)
-                    violations.add(NO_LEADER, message, ops, members, suspect.faults, wait.overdue_at, span, **numbers)
-        violations.count += self.overflow if violations.listed else 0
+                    span = (wait.since, wait.until)
+                    violations.add(kind, message, suspect.ops, members, faults, wait.overdue_at, span, **numbers)
+        violations.count += tally.overflow if violations.listed else 0
         return violations
 
     def close(self) -> list[LeaderlessPeriod]:
@@ -453,23 +493,17 @@ class Convergence:
         while self.closed:
             self._judge_window(self.closed.popleft())
         self.account.close(self.cluster.now)
-        return self.suspects
+        return [*self.apart.suspects, *self.gray.suspects]
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
         self.close()
-        violations, account = self.violations, self.account
-        waits = [wait.waited_ns for suspect in self.suspects for wait in suspect.waits(self.cluster, self.bound_ns)]
+        account = self.account
         stats = {
-            "bound_s": seconds(self.bound_ns),
-            "windows": self.windows,
-            "proving": self.proving,
-            "short": self.short,
-            "longest_without_leader_s": seconds(max([self.longest_ns, *waits])),
             **account.outage_stats(),
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
-        reasons = [*self._doubts(), *account.boot_reasons()]
+        reasons = account.boot_reasons()
         if "everyone" not in self.recovered_phases and (hosts := self.cluster.effects.hosts_in(self._starved)):
             message = f"{', '.join(hosts)} ran short of CPU time throughout full recovery"
             reasons.append(Reason("starved", message, tuple(hosts)))
@@ -478,30 +512,51 @@ class Convergence:
             for phase, message in RECOVERY_PHASES.items()
             if phase not in self.recovered_phases
         ]
+        untested = "no healthy majority lasted long enough to elect a leader"
+        return self.result(self.apart, PROMISE.name, NO_LEADER, untested, stats, reasons)
+
+    def result(
+        self,
+        tally: Tally,
+        promise: str,
+        kind: ViolationType,
+        untested: str,
+        more_stats: dict[str, Any],
+        more_reasons: list[Reason],
+    ) -> Result:
+        """Returns the result of one promise's windows, after `close`.  `untested` is the reason if none tested it."""
+        violations, reasons = self._violations(tally, promise, kind), [*self._doubts(tally), *more_reasons]
+        waits = [wait.waited_ns for suspect in tally.suspects for wait in suspect.waits(self.cluster, self.bound_ns)]
+        stats = {
+            "bound_s": seconds(self.bound_ns),
+            "windows": tally.windows,
+            "proving": tally.proving,
+            "short": tally.short,
+            "longest_without_leader_s": seconds(max([tally.longest_ns, *waits])),
+        }
         if self.imprecise_op is not None:
             message = f"op {self.imprecise_op} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
             reasons.append(cause := Reason("clock-error", message))
             reasons += [withdrawn(violation, cause) for violation in violations.listed]
-            violations = Violations(PROMISE.name)
-        untested = "" if self.proving or self.suspects else "no healthy majority lasted long enough to elect a leader"
-        return violations.result(stats, reasons, untested)
+            violations = Violations(promise)
+        return violations.result(stats | more_stats, reasons, "" if tally.proving or tally.suspects else untested)
 
-    def _doubts(self) -> list[Reason]:
+    def _doubts(self, tally: Tally) -> list[Reason]:
         """Returns a reason for each long stretch that is neither a violation nor explained."""
         cluster, bound_ns, stretches = self.cluster, self.bound_ns, self.account.stretches
-        cleared = [s for s in self.suspects if all(wait.overdue_at is None for wait in s.waits(cluster, bound_ns))]
+        cleared = [s for s in tally.suspects if all(wait.overdue_at is None for wait in s.waits(cluster, bound_ns))]
         reasons = [
             s.contradiction(cluster, f"by their reports, {_list_hosts(s.hosts)} had no common leader") for s in cleared
         ]
         suspected = [
-            (suspect.since, suspect.until) for suspect in self.suspects if suspect.witness or suspect not in cleared
+            (suspect.since, suspect.until) for suspect in tally.suspects if suspect.witness or suspect not in cleared
         ]
         reasons += [
             stretch.reason_if_unexplained(cluster, bound_ns, f"{_list_hosts(stretch.hosts)} had no common leader")
             for stretch in stretches
-            if not overlaps(stretch, suspected)
+            if stretch.is_gray is (tally is self.gray) and not overlaps(stretch, suspected)
         ]
-        if self.overflow or len(stretches) > SPANS_MAX:
+        if tally.overflow or len(stretches) > SPANS_MAX:
             reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} long stretches were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
 

@@ -4,11 +4,12 @@ The model.  A `Promise` holds everything that the rest of Onethrone knows about 
 it is checked, the types of its violations, and its sentences.  `checker.catalog` lists the modules.  Verdicts, reports,
 campaigns, system files and `onethrone list` derive what they need from there.
 
-A promise is checked in one of two ways:
+A promise is checked in one of three ways:
 
 1.  A `Checker` is fed the ops of one group, sorted by time, as a Jepsen checker is.  Most promises are.
 2.  `FromRecord` names a function that judges a record at the end of the run.  Promises about clients share one record,
     because their ops are too many to be read twice.  Promises about candidates share another.
+3.  `PartOf` names a promise whose `Checker` decides this one too.
 
 A promise that lacks something, or contradicts itself, fails as its module is imported.  CONTRIBUTING.md, "Add a
 promise", has a whole example.
@@ -96,6 +97,17 @@ class FromRecord(Generic[R]):
     judge: Callable[[R, RunFacts], Result]
 
 
+@dataclass(frozen=True)
+class PartOf:
+    """The check of a promise that `judge` decides after the last op, from a group's checker of another `promise`.
+
+    A system that does not make that promise does not make this one.
+    """
+
+    promise: str
+    judge: Callable[[Any], Result]
+
+
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 Category = Literal["safety", "liveness", "measured"]
@@ -137,6 +149,7 @@ class ViolationType:
         rank: Its place among the types of the same severity.  The lowest is the worst.
         extent: Returns a key that is greater for the worse of two violations.  Of equal ones, the earlier is worse.
         data_fault_rule: How a data fault can explain it.  Without a rule, it counts in spite of such faults.
+        has_known_limits: Whether a known limit can cover it.  Its `faults` then come from `gray_faults.with_gray`.
     """
 
     code: str
@@ -146,6 +159,7 @@ class ViolationType:
     rank: int = 1000
     extent: Callable[[Violation], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
+    has_known_limits: bool = False
 
     def __post_init__(self) -> None:
         _check_name("code", self.code)
@@ -167,7 +181,7 @@ class Promise:
         name: What results, options and system files call it.
         statement: What it promises, as one sentence.
         category: Results and summaries list safety first, then liveness.
-        check: The class of its `Checker`, or a `FromRecord`.
+        check: The class of its `Checker`, a `FromRecord`, or a `PartOf`.
         violation_types: The ways in which it can break.  Only a measured promise has none.
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
@@ -186,7 +200,7 @@ class Promise:
     name: str
     statement: str
     category: Category
-    check: Callable[[ClusterState], Checker] | FromRecord[Any]
+    check: Callable[[ClusterState], Checker] | FromRecord[Any] | PartOf
     violation_types: tuple[ViolationType, ...]
     needs: tuple[Need, ...] = ()
     opt_in: bool = False
@@ -213,7 +227,7 @@ class Promise:
             ZAB.fill(self.statement + self.condition)
         except LookupError:
             raise ValueError(f"{self.name}: its texts may only contain {{leader}} and {{epoch}}") from None
-        members = () if isinstance(self.check, FromRecord) else ("op_types", "state_filter", "feed", "finish")
+        members = () if isinstance(self.check, FromRecord | PartOf) else ("op_types", "state_filter", "feed", "finish")
         if lacking := [member for member in members if not hasattr(self.check, member)]:
             raise ValueError(f"{self.name}: the class that checks it lacks {', '.join(lacking)}")
 

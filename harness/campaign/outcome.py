@@ -17,8 +17,9 @@ from typing import Self
 import msgspec
 
 from onethrone.checker.catalog import legacy_name
+from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import DATA_FAULT, Valid
 from onethrone.checker.summary import LongestTimes
@@ -177,6 +178,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Of the runs without a planted bug."""
     limited: Limited = Limited()
     damaged: Damaged = Damaged()
+    known_limits: dict[str, RunsOfJob] = {}
+    """Runs with an outage that a known limit covers, by the fault of the longest."""
 
     @property
     def runs(self) -> int:
@@ -195,7 +198,9 @@ class Tally(msgspec.Struct, omit_defaults=True):
     @property
     def remarks(self) -> str:
         """Sentences on what is shown, and is no failure; or nothing."""
-        return " ".join(filter(None, [self.limited.sentence, self.damaged.sentence]))
+        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
+        known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
+        return " ".join(filter(None, [known, self.limited.sentence, self.damaged.sentence]))
 
     def add(self, other: Self) -> None:
         for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
@@ -203,6 +208,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.longest |= other.longest
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
+        add_counts(self.known_limits, other.known_limits)
 
 
 class JobOutcome(Tally):
@@ -240,6 +246,7 @@ class JobOutcome(Tally):
     def note_checked(self, verdict: Verdict) -> None:
         """Record the promises that this single run showed to hold, if it is valid, and its damage by faults."""
         self.damaged = Damaged.of(verdict)
+        self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
         self.checked = {result.name: 1 for result in verdict.results if self.valid and result.status == "valid"}
 
     def failed(self, failure: Failure) -> None:

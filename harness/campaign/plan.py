@@ -33,6 +33,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker import synonyms
+from onethrone.checker.schema import KnownLimit
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
@@ -151,6 +152,8 @@ class Target(msgspec.Struct, frozen=True):
     workload: WorkloadPlan = WorkloadPlan()
     promises: tuple[str, ...] | None = None
     """Custom promises.  Like a custom workload, they are only for hosts."""
+    known_limits: tuple[KnownLimit, ...] | None = None
+    """Like the bounds, they are only for hosts."""
     bounds: BoundsPlan = BoundsPlan()
     expect: str = VALID
     """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
@@ -467,6 +470,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         ),
         workload=target.workload,
         promises=target.promises,
+        known_limits=target.known_limits,
         bounds=target.bounds,
     )
 

@@ -81,6 +81,7 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
+        **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
         **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),
     }
 

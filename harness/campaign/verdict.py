@@ -219,7 +219,9 @@ def _summary(
         more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
         headline = f"Unknown: {doubts[0]}{more}."
     else:
-        headline = f"Valid: {_lower(details.pop('held') or details.pop('expected'))}"
+        limited = sum(sum(system.counts.known_limits.values()) for system in systems)
+        but = f", but for known limits in {quantity(limited, 'run')}" if limited else ""
+        headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
     return append_sentences(Summary(headline, headline, ""), *details.values())
 
 

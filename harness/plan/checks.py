@@ -55,6 +55,7 @@ def problems(plan: Plan) -> list[Problem]:
     ]
     result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
     result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
+    result += conformance.limit_problems(plan.known_limits)
     try:
         names = host_names(plan)
     except UsageError as error:

@@ -32,6 +32,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
@@ -53,6 +54,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The system's own settings; None where all of them are its defaults."""
     promises: tuple[str, ...] | None = None
     """Custom promises, as references (`harness.plan.custom`)."""
+    known_limits: tuple[KnownLimit, ...] | None = None
+    """Gray faults under which an outage leaves the run valid, besides those that the system lists."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

@@ -3,8 +3,8 @@
     <testsuites> <testsuite name="etcd"> <testcase> [<failure> | <error> | <skipped>] ...
 
 A run has one case for its verdict, which passes exactly when the run is valid and the harness finished.  Then each
-promise has one.  A broken promise is a `failure`, and an unknown one an `error`.  One that was not tested, or is not
-judged, is `skipped`.  The damage that a data fault did is in the output of its promise.
+promise has one.  A broken promise is a `failure`, and an unknown one an `error`.  One that was not tested, is not
+judged, or met a known limit, is `skipped`.  The damage that a data fault did is in the output of its promise.
 
 Names do not depend on the seed, since CI compares the cases of two pipelines by name.  The text of a result repeats
 its message, since GitLab shows only the text.
@@ -85,6 +85,9 @@ def _add_promise(case: ET.Element, result: Result) -> None:
         add_result(case, "failure", lines[0], "\n".join(lines))
     elif result.status == "unknown":
         add_result(case, "error", reasons[0], "\n".join(reasons), "unknown")
+    elif result.known_limits:  # as pytest writes an xfail
+        lines = [f"Known limit, at {v.time / 1e9:.3f} s: {v.message}" for v in result.known_limits[:VIOLATIONS_SHOWN]]
+        add_result(case, "skipped", lines[0], "\n".join(lines))
     elif result.status != "valid":
         message = ": ".join([status_of(result), *result.reasons[:1]])
         add_result(case, "skipped", message, message)

@@ -54,6 +54,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "no-evidence": elections.without_quorum,
     "crash": crashes.crash,
     "no-leader": waits.no_leader,
+    "gray-outage": waits.gray_outage,
     "stale-leader": waits.stale_leader,
     "overlap": leases.overlap,
     "no-takeover": leases.no_takeover,

@@ -52,6 +52,9 @@ def run_value(
     if (clients := profile.clients) is None:
         for promise in client_promises():
             reported.setdefault(promise, f"{profile.name} has no client that could write and read")
+    reported |= {
+        name: reported[whole] for name in catalog.promises() if (whole := catalog.claimed_as(name)) in reported
+    }
     claimed = [c.promise for c in profile.claims if catalog.is_opt_in(c.promise) and c.promise not in reported]
     timing = {"boot_s": profile.timing.boot_bound_s, "detection_s": profile.timing.silence_s}
     return {

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
@@ -300,6 +301,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
+    value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
     if plan.promises:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
     if plan.workload.custom_client:

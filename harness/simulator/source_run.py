@@ -167,6 +167,7 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
         raise _not_simulated(path.parent, system)
     unsimulated = {
         "[bounds]": plan.bounds != plans.Plan().bounds,
+        "known_limits": plan.known_limits,
         "max_down": plan.nemesis.max_down,
         "never": plan.nemesis.never,
         "settle_s": plan.nemesis.settle_s,

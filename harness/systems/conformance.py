@@ -20,8 +20,12 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from onethrone.checker.schema import KnownLimit
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
+from onethrone.harness.common.toml import Problem, did_you_mean
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.grudges import SHAPES
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
 _REMEDY = "docs/plug-ins.md describes the class that a system needs."
@@ -54,6 +58,22 @@ def user_code(what: str, module: str) -> Iterator[None]:
         own = [(frame, line) for frame, line in frames if frame.f_globals.get("__name__") == module]
         place = f" in line {own[-1][1]} of {Path(own[-1][0].f_code.co_filename).name}" if own else ""
         raise UsageError(f"{what} failed{place}: {describe_unexpected(error)}") from None
+
+
+def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iterator[Problem]:
+    """What keeps the `known_limits` of a plan or a system file from ever matching a fault."""
+    for number, limit in enumerate(limits or (), 1):
+        at = f"{table}{'.' * bool(table)}known_limits {number}"
+        if limit.kind not in KINDS:
+            yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{did_you_mean(limit.kind, KINDS)}")
+        elif KINDS[limit.kind].effect in ("down", "paused", "-"):
+            yield Problem(at, "kind", f"{limit.kind} leaves nothing gray, so no limit can cover it")
+        elif KINDS[limit.kind].shaped and limit.shape not in SHAPES:
+            yield Problem(at, "shape", f"needs the shape of the {limit.kind}: {', '.join(SHAPES)}")
+        elif limit.shape and not KINDS[limit.kind].shaped:
+            yield Problem(at, "shape", f"{limit.kind} has no shape; leave it out")
+        if limit.role is None:
+            yield Problem(at, "role", 'is missing: "leader" or "follower", whichever the fault hits')
 
 
 def check_class(name: str, plug_in: type) -> None:

@@ -137,6 +137,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
             boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
             detection_s=min(profile.timing.silence_s for profile in profiles),
         ),
+        known_limits=tuple(dict.fromkeys(limit for profile in profiles for limit in profile.known_limits)),
         complete_reports=all(profile.complete_reports for profile in profiles),
     )
 

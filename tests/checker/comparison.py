@@ -81,9 +81,6 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     kinds = differences(verdict_labels(verdict), referee)
     if isinstance(trial, LeaseTrial):
         return referee, kinds or lease_differences(verdict, trial)
-    measured = next(result.stats for result in verdict.results if result.name == "partial-connectivity")
-    if measured != trial.figures():
-        kinds.append(Kind("partial-connectivity", "one figure", "another"))
     reads = next(result.stats for result in verdict.results if result.name == "linearizable-reads")
     if tuple(reads.get(name, 0) for name in ("checked", "stale", "longest_stale_s")) != Reads(trial.run).figures():
         kinds.append(Kind("linearizable-reads", "one figure", "another"))

@@ -27,7 +27,7 @@ class RandomOutages(RandomRun):
         super().storm()
         if self.chance["outage"]:
             self.wait(1)
-            self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader))()
+            self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader, self.turn_gray))()
             # Else the recovery phases are seldom demonstrated, and that hides the verdict on the outage.
             while self.faults:
                 self.end_fault()
@@ -50,6 +50,29 @@ class RandomOutages(RandomRun):
         self.do("partition", value)
         self.linger(1)
         self.look(leader)
+        self.elect()
+
+    def turn_gray(self) -> None:
+        """The leader is lost while one member or link half works.  Another fault on it may come and go."""
+        rng = self.rng
+        one, other = rng.sample(self.hosts, 2)
+        faults: list[tuple[str, Value]] = [
+            ("clock", {"clock": [one]}),
+            ("disk", {"disk": [one]}),
+            ("loss", {"degraded": {one: [other]}}),
+            ("partition", {"drops": {one: [other]}}),
+        ]
+        for number, (kind, effect) in enumerate(rng.sample(faults, rng.choice((1, 1, 2)))):
+            value = {"fault": f"gray{number}", "step": "start", "effects": [effect]}
+            self.faults[f"gray{number}"] = (kind, value)
+            self.do(kind, value)
+        for host in self.voters:
+            if host not in self.down and rng.random() < 0.9:
+                self.look(host)
+        self.wait(6)
+        if len(self.faults) > 1:
+            self.end_fault()
+        self.linger(2)
         self.elect()
 
     def linger(self, most_s: float) -> None:

@@ -67,7 +67,7 @@ def test_a_read_without_an_answer_proves_nothing(outcome: str, tmp_path: Path) -
     story.read(5, "n3", at=3.2, type=outcome)
     verdict = story.check(tmp_path)
     assert (verdict.valid, result_of(verdict).status) == (True, "not tested")
-    assert f"Not tested: {NAME}." in verdict.summary
+    assert f"Not tested: {NAME}," in verdict.summary
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from tests.checker.random_histories import RandomHistory, random_history, shrink
 from tests.checker.referee.case import Case
 from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.cluster import ANYTHING, effects_of, in_order
-from tests.checker.referee.liveness import measured, partial_connectivity
+from tests.checker.referee.liveness import measured
 from tests.checker.referee.safety import leaderships
 from tests.checker.referee.time_account import Account
 
@@ -120,7 +120,9 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
     "stale read-all": lambda sample: any(read.answer["f"] == "read-all" for read in sample.reads.stale),
     "stale read and a lie": lambda sample: bool(sample.reads.stale and sample.case.lost_syncs),
     "read of a lost value": lambda sample: bool(sample.reads.of_lost_values),
-    "partly connected": lambda sample: partial_connectivity(sample.case)["windows"] > 0,
+    "gray majority": lambda sample: any(one.conditions and one.conditions.is_gray for one in sample.case.snapshots),
+    "small fault": lambda sample: any(snapshot.faults.small for snapshot in sample.case.snapshots),
+    "idle fault": lambda sample: any("idle" in op for op in sample.case.sorted),
 }
 
 

@@ -49,12 +49,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
             "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "excused": 0.0, "unobserved": 0.0},
         },
         "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
-        "partial-connectivity": {
-            "windows": 0,
-            "total_s": 0.0,
-            "without_leader_s": 0.0,
-            "longest_without_leader_s": 0.0,
-        },
+        "gray-failures": {"bound_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
     }
 
 
@@ -109,9 +104,10 @@ def test_each_time_that_the_ensemble_is_partly_connected_counts(tmp_path: Path) 
     story.follow("n2", "n3", 1, at=3.0)
     story.state("n2", at=3.8)
     story.end(at=5.0)
-    assert figures(story, tmp_path)["partial-connectivity"] == {
+    assert figures(story, tmp_path)["gray-failures"] == {
+        "bound_s": 3.2,
         "windows": 2,
-        "total_s": 2.26,
-        "without_leader_s": 0.7,
+        "proving": 2,
+        "short": 0,
         "longest_without_leader_s": 0.5,
     }

@@ -257,10 +257,10 @@ def test_only_a_small_error_of_a_clock_explains_an_outage(
     assert answer(judged(story, tmp_path)) == expected
 
 
-def test_a_verified_fault_on_one_host_does_not_explain_the_crash_of_the_others(tmp_path: Path) -> None:
+def test_a_verified_fault_on_one_host_explains_neither_an_outage_nor_the_crash_of_the_others(tmp_path: Path) -> None:
     story = outage(30, unjudged=["no-crash"])
     story.fault("f1", "clock", [{"clock": ["n3"]}], begin=2, end=32)
-    assert answer(judged(story, tmp_path)) == "valid"
+    assert answer(judged(story, tmp_path)) == "old-history"
     story.epochs = dict.fromkeys(EVERYONE, (1, 1))
     for host in ("n1", "n2"):
         story.stopped(host, at=4)
@@ -399,7 +399,7 @@ def isolated(cut_s: float, leads_s: float | None, **run: Any) -> Story:
 def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, status: str, tmp_path: Path) -> None:
     verdict = judged(isolated(1, leads_s), tmp_path, epoch=3)
     assert (verdict.valid, status_of(verdict, "stepping-down")) == (True, status)
-    assert ("Not tested: stepping-down." in verdict.summary) is (leads_s is None)
+    assert ("Not tested: gray-failures, stepping-down." in verdict.summary) is (leads_s is None)
 
 
 @pytest.mark.parametrize(

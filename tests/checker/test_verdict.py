@@ -14,6 +14,7 @@ import onethrone.checker.cluster_state
 import onethrone.checker.fault_effects
 import onethrone.checker.forgetting.judge
 import onethrone.checker.intervals
+import onethrone.checker.majority
 import onethrone.checker.promises.convergence
 import onethrone.checker.promises.durability
 import onethrone.checker.promises.epochs
@@ -50,7 +51,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
         "Valid: 2 epochs had one leader each, every healthy majority had a leader within the bound of 3.2 s, and none "
         "of 4 acknowledged values was lost (4 met a fault), under 2 verified faults of 2 kinds. "
         "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms. "
-        "Boot, until the first leader: 450 ms."
+        "Boot, until the first leader: 450 ms. Not tested: gray-failures."
     )
 
 
@@ -60,18 +61,6 @@ def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> N
     assert value["results"].keys() == catalog.promises_of(AMONG_SERVERS).keys()
     assert json.loads(check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").to_json())["valid"] is False
     assert json.loads(check(HISTORIES / "unknown-cut-off.jsonl").to_json())["valid"] == "unknown"
-
-
-def test_partial_connectivity_is_reported_and_not_judged(tmp_path: Path) -> None:
-    story = good()
-    story.fault("f3", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=7.6, end=7.9)
-    story.state("n2", at=7.7)
-    verdict = story.check(tmp_path)
-    (result,) = [r for r in verdict.results if r.name == "partial-connectivity"]
-    assert not result.judged
-    assert result.stats["windows"] == 1
-    assert result.stats["total_s"] == 0.28
-    assert result.stats["without_leader_s"] == 0.2
 
 
 def test_a_cut_history_is_checked_up_to_the_cut_and_silence_at_its_end_accuses_nobody(tmp_path: Path) -> None:
@@ -284,6 +273,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         "causes_of_miss",
         lambda judge, *_: judge._forgettings,
     ),
+    "bad-no-leader-beside-a-skewed-clock": (onethrone.checker.majority.VoterSet, "_find_connected", lambda *_: 0),
     "bad-value-once-read-lost": (onethrone.checker.promises.durability.ClientRecord, "_read", nothing),
     "bad-value-from-nowhere": (onethrone.checker.promises.durability.ClientRecord, "_phantom", nothing),
     "bad-stale-read-from-a-deposed-leader": (onethrone.checker.read_log.ReadLog, "_add_stale", nothing),

@@ -494,7 +494,7 @@ def test_a_leader_that_stopped_answering_has_not_stepped_down(tmp_path: Path) ->
     assert "stepping-down" not in story.check(tmp_path).summary
     story.drop("state", at=2.3, process="n3")
     story.add("n3", "info", "state", {"role": "LEADING", "epoch": 1, "assumed": True}, at=2.3)
-    assert "Not tested: stepping-down" in story.check(tmp_path).summary
+    assert "Not tested: gray-failures, stepping-down" in story.check(tmp_path).summary
 
 
 def test_a_leader_needs_no_epoch_unless_unique_leader_is_judged(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from onethrone.checker import gray_faults
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
@@ -150,6 +151,27 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
         *known[1:],
     ]
     return Diagnosis(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
+
+
+def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
+    """A healthy majority that had no leader for longer than the bound, beside a gray member or link."""
+    faults, since, until = group.timeline.faults, violation.since, violation.until
+    if since is None or until is None:
+        return None
+    gray = [faults[one["fault"]] for one in violation.faults if "class" in one and one["fault"] in faults]
+    starts = [StoryLine(fault.took_effect, fault_clause(fault), fault.op, None, fault.id) for fault in gray]
+    wait, leader = _Wait(group, violation, since), group.words.leader
+    departures = [departure_line(group, host, violation.time) for host in wait.stuck]
+    lines = [
+        wait.overdue_line(),
+        *starts[:1],
+        _ending(group, violation, until, _op_near(proof, until)),
+        *[line for line in departures if line is not None][:1],
+        *starts[1:],
+    ]
+    cause = gray_faults.describe(violation.faults, briefly=True)
+    why = f"a majority was healthy and connected, but {cause} kept it from having a {leader}"
+    return Diagnosis(why, lines, (since, until), False, wait.stuck)
 
 
 def _bound(violation: Violation) -> str:

@@ -26,7 +26,7 @@ _WORDS = {"unique-leader": ("always", "strict"), "no-crash": ("always", "reporte
 
 def claims_of(file: SystemFile) -> tuple[PromiseClaim, ...]:
     """What the file claims about each promise, as a profile states it."""
-    return tuple(claim_of(file, promise) for promise in catalog.judged_in(AMONG_SERVERS))
+    return tuple(claim_of(file, name) for name in catalog.judged_in(AMONG_SERVERS) if catalog.claimed_as(name) == name)
 
 
 def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
@@ -58,7 +58,9 @@ def problems(file: SystemFile) -> Iterator[Problem]:
     """What is wrong with the claims."""
     claimable = _claimable()
     for name, claim in file.claims.items():
-        if name in catalog.promises_of(AMONG_SERVERS) and name not in claimable:
+        if (whole := catalog.claimed_as(name)) != name:
+            yield Problem("claims", name, f"is claimed with {whole}; leave it out, and list exceptions in known_limits")
+        elif name in catalog.promises_of(AMONG_SERVERS) and name not in claimable:
             needs_more = "needs a plug-in: patterns cannot provide the data to judge it"
             yield Problem("claims", name, "is never judged" if catalog.is_measured(name) else needs_more)
         elif name not in claimable:
@@ -82,7 +84,11 @@ def needs(file: SystemFile) -> dict[str, str]:
 def _claimable() -> dict[str, Promise]:
     """The promises that patterns and clients can provide enough information to judge, by name."""
     promises = catalog.judged_in(AMONG_SERVERS)
-    return {name: promise for name, promise in promises.items() if "internals" not in promise.needs}
+    return {
+        name: promise
+        for name, promise in promises.items()
+        if "internals" not in promise.needs and catalog.claimed_as(name) == name
+    }
 
 
 def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:

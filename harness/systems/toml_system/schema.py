@@ -25,6 +25,7 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
@@ -171,6 +172,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.clients is not None:
         yield from _client_problems(system.clients)
     yield from name_problems(system.name)
+    yield from limit_problems(system.known_limits)
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     elif isinstance(document["start"], str) and not system.start.strip():

@@ -158,6 +158,7 @@ class TomlSystem:
             claims.claims_of(file),
             Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
+            known_limits=file.known_limits,
             settings=settings,
             ports=tuple(ports),
             client_port=file.as_store.port or next(iter(file.ports), 0),

@@ -25,6 +25,7 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 from msgspec import Meta
 
+from onethrone.checker.schema import KnownLimit
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
@@ -212,6 +213,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Maximum seconds from a server's start until it is up."""
     standing_leader: bool = True
     """False if the system elects a leader only for one job, such as a failover."""
+    known_limits: tuple[KnownLimit, ...] = ()
+    """Gray faults under which it is known to lose its leader, or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)

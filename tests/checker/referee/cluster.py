@@ -153,6 +153,7 @@ class Ensemble:
     detection_s: float
     patience_s: float
     """The time against which the sizes of faults are measured."""
+    has_sizes: bool
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -167,7 +168,7 @@ class Ensemble:
         if quorum["kind"] == "hierarchical":
             groups = quorum["groups"].values()
             weights = {int(sid): weight for sid, weight in (quorum.get("weights") or {}).items()}
-        settings, detection_s = run["settings"], (run.get("bounds") or {}).get("detection_s")
+        settings, detection_s = run.get("settings", {}), (run.get("bounds") or {}).get("detection_s")
         if detection_s is None:
             detection_s = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) / 1000 or 1
         voting = {sids[voter] for voter in voters}
@@ -181,6 +182,7 @@ class Ensemble:
             15 * 10**9 if (boot_s := (run.get("bounds") or {}).get("boot_s")) is None else round(boot_s * 1e9),
             detection_s,
             min(detection_s, run["lease"]["duration_s"] / 4) if run.get("lease") else detection_s,
+            run.get("known_limits") is not None,
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -267,6 +269,17 @@ def impairs(effects: Effects, host: str) -> bool:
     return any(effect[0] == "anything" or (effect[0] in SERVERS and effect[1] == host) for effect in effects)
 
 
+@dataclass(frozen=True)
+class Conditions:
+    """The members of all healthy majorities and, if something gray is beside them, all that restarts the clock."""
+
+    members: frozenset[str]
+    is_gray: bool
+    healthy: frozenset[str] = frozenset()
+    offline: frozenset[str] = frozenset()
+    links: Effects = NOTHING
+
+
 @dataclass
 class Situation:
     """Who runs, who is healthy, and which links work: all that is known after an op but what the states say."""
@@ -322,32 +335,23 @@ class Situation:
         )
 
     @cached_property
-    def is_partly_connected(self) -> bool:
-        """Whether healthy voters that reach each other hold a quorum, and nothing is in doubt."""
-        if self.possible != self.sure:
-            return False
-        if any(runs is None or (runs and host not in self.known) for host, runs in self.runs.items()):
-            return False
-        return any(
-            self.ensemble.are_quorum(self.reached_from(voter))
-            for voter in self.ensemble.voters
-            if voter in self.healthy - self.recovering
-        )
-
-    def reached_from(self, voter: str) -> set[str]:
-        """The healthy voters that reach it, directly or through others of them; itself too."""
-        reached: set[str] = set()
-        new = {voter}
-        while new:
-            reached |= new
-            new = {
-                other
-                for other in self.ensemble.voters
-                if other in self.healthy - self.recovering
-                and other not in reached
-                and any(self.link_is_intact(other, near) and self.link_is_intact(near, other) for near in reached)
-            }
-        return reached
+    def conditions(self) -> Conditions | None:
+        """Who is healthy; None without a healthy, fully connected majority."""
+        if self.majority is not None:
+            return Conditions(self.majority, False)
+        voters = self.ensemble.voters
+        healthy = [voter for voter in voters if voter in self.healthy - self.recovering]
+        connected = {
+            member
+            for size in range(1, len(healthy) + 1)
+            for members in combinations(healthy, size)
+            if self.ensemble.are_quorum(members) and all(self.link_is_intact(a, b) for a in members for b in members)
+            for member in members
+        }
+        among = {"drops": set(voters), "degraded": set(healthy)}
+        links = frozenset(effect for effect in self.possible if among.get(effect[0], set()) >= set(effect[1:]) != set())
+        offline = frozenset(filter(self.is_offline, voters))
+        return Conditions(frozenset(connected), True, frozenset(healthy), offline, links) if connected else None
 
     @cached_property
     def without_quorum(self) -> frozenset[str]:
@@ -413,34 +417,40 @@ class Snapshot:
             for leader in majority
         )
 
-    def crashes_cost_the_quorum(self) -> bool:
-        up = self.verified
-        without = Situation(
-            up.ensemble, up.possible, up.sure, up.runs, up.known - self.crashed, recovering=up.recovering
+    @cached_property
+    def conditions(self) -> Conditions | None:
+        """Those under which a leader is due.  Beside something gray, they must not rest on anything in doubt."""
+        now, voters = self.situation, self.situation.ensemble.voters
+        if now.majority is not None:
+            return now.conditions
+        if any(self.runs[voter] is None or voter in now.maybe_restarted for voter in voters):
+            return None
+        paused = frozenset(effect for effect in now.sure if effect[0] == "paused")
+        if_verified = Situation(
+            now.ensemble,
+            self.faults.verified,
+            self.faults.verified | paused,
+            now.runs,
+            now.known,
+            recovering=now.recovering,
         )
-        with_them, without_them = (
-            any(
-                up.ensemble.are_quorum(one.reached_from(v))
-                for v in set(up.ensemble.voters) & one.healthy - one.recovering
-            )
-            for one in (up, without)
-        )
-        return with_them and not without_them
+        return now.conditions if now.conditions == if_verified.conditions else None
 
-    def has_followed_leader(self) -> bool:
-        """Whether an established leader has a quorum of voters that follow it, itself included if it may be in
-        broadcast."""
-        ensemble = self.situation.ensemble
-        return any(
-            leads(self.states[leader])
-            and ensemble.are_quorum(
-                voter
-                for voter in ensemble.voters
-                if voter == leader or follows(self.states[voter], self.states[leader], ensemble.sids[leader])
-            )
-            for leader in ensemble.sids
-            if self.is_established(leader)
-        )
+    @property
+    def is_faulted(self) -> bool:
+        """Whether verified faults leave no majority.  In an old history, a degraded link may have been small."""
+        up = self.verified
+        large = frozenset(effect for effect in up.possible if effect[0] != "degraded" or up.ensemble.has_sizes)
+        return Situation(up.ensemble, large, large, up.runs, up.known, recovering=up.recovering).conditions is None
+
+    def gray_faults(self) -> set[str]:
+        """The faults on the voters that can still talk with a healthy majority, or on the links between them."""
+        now, hosts = self.situation, set(self.conditions.members if self.conditions else ())
+        online = [voter for voter in now.ensemble.voters if not now.is_offline(voter)]
+        for _ in online:
+            hosts |= {a for a in online for b in hosts if not (now.is_cut_from(a, b) and now.is_cut_from(b, a))}
+        gray = {e for e in now.possible if e[0] in (*LINKS, "clock", "disk", "data") and hosts.issuperset(e[1:])}
+        return {name for name, fault in self.faults.items() if fault.possible & gray}
 
     def has_leader(self) -> bool:
         """Whether a leader that is not gone holds a quorum with the voters that follow it and may talk with it."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import combinations, takewhile
 
-from tests.checker.referee.case import UNKNOWN, Case
+from tests.checker.referee.case import INVALID, UNKNOWN, Case
 from tests.checker.referee.cluster import (
     FOREVER,
     REPORTS,
     WINDOW_NS,
+    Conditions,
     Interval,
     Snapshot,
     Value,
@@ -52,6 +53,8 @@ class Span:
     failed: list[Interval] = field(default_factory=list)
     """The times of the failed steps after which it went on."""
     failed_positions: list[tuple[int, int]] = field(default_factory=list)
+    gray: Conditions | None = None
+    """For a window beside something gray, its conditions."""
 
 
 def own_stops(case: Case, n: int) -> dict[str, int]:
@@ -125,23 +128,24 @@ def closes(case: Case, n: int | None, hosts: Hosts, of_leader: bool) -> float:
     return min([earliest(case.sorted[n]), *later_ends(case, n, hosts, of_leader)])
 
 
-def unbroken(case: Case, holds: Sequence[Hosts | None], of_leader: bool) -> Iterator[Span]:
+def unbroken(case: Case, holds: Sequence[Hosts | Conditions | None], of_leader: bool) -> Iterator[Span]:
     """The spans of a condition; `holds` has the hosts for which it holds after each op."""
     for first, over in spans(holds):
-        hosts = holds[first]
-        if hosts is None:
+        held = holds[first]
+        if held is None:
             continue
+        hosts, gray = (held.members, held if held.is_gray else None) if isinstance(held, Conditions) else (held, None)
         opened, begin = first, settled(case, first, hosts)
         for n in range(first + 1, len(case.sorted) if over is None else over):
             if may_precede_a_stop(case, n, begin):
-                yield Span(hosts, opened, n, begin, closes(case, n, hosts, of_leader))
+                yield Span(hosts, opened, n, begin, closes(case, n, hosts, of_leader), gray=gray)
                 opened, begin = n, settled(case, n, hosts)
-        yield Span(hosts, opened, over, begin, closes(case, over, hosts, of_leader))
+        yield Span(hosts, opened, over, begin, closes(case, over, hosts, of_leader), gray=gray)
 
 
 def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
     """Whether only a step of the nemesis that failed lies between two consecutive spans."""
-    if one.over is None or one.hosts != two.hosts:
+    if one.over is None or (one.hosts, one.gray) != (two.hosts, two.gray):
         return False
     return (
         (case.sorted[one.over]["type"], case.sorted[two.first]["type"]) == ("invoke", "fail")
@@ -157,7 +161,7 @@ def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
     )
 
 
-def measured(case: Case, holds: Sequence[Hosts | None], *, of_leader: bool) -> list[Span]:
+def measured(case: Case, holds: Sequence[Hosts | Conditions | None], *, of_leader: bool) -> list[Span]:
     """The spans of a condition, which go on after failed steps."""
     joined_spans: list[Span] = []
     for span in unbroken(case, holds, of_leader):
@@ -289,6 +293,7 @@ def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: b
     if not ran_out or case.value.get("complete_reports", True):
         return ran_out, False
     unobserved = (signs_of_stepping_down if of_leader else signs_of_a_leader)(case, span.hosts, time)
+    unobserved += [when for _, when in writes(case, span.hosts, time) if span.gray]
     ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, unobserved)
     return ran_out, not ran_out
 
@@ -318,11 +323,11 @@ def intervals_of(case: Case, host: str) -> list[RoleInterval]:
 
 
 def may_have_converged(
-    case: Case, intervals_by_host: dict[str, list[RoleInterval]], majority: frozenset[str]
+    case: Case, intervals_by_host: dict[str, list[RoleInterval]], majority: frozenset[str], leaders: Sequence[str] = ()
 ) -> list[tuple[float, float]]:
     """The intervals, both ends included, in which a majority may have converged."""
     overlaps = []
-    for leader in majority:
+    for leader in leaders or majority:
         for leading, begin, end in intervals_by_host[leader]:
             together = [(begin, end)] if leads(leading) else []
             for host in majority - {leader} if together else ():
@@ -369,32 +374,99 @@ def without_brief(case: Case, window: Span, led: list[Interval]) -> list[Interva
     return [leadership for leadership in leaderships if leadership not in brief]
 
 
-def convergence(case: Case) -> str:
+def may_have_been_led(case: Case, intervals: dict[str, list[RoleInterval]], window: Span) -> list[Interval]:
+    """The intervals in which a window's majority may have converged or, if it is gray, any quorum that can talk."""
+    if window.gray is None:
+        return may_have_converged(case, intervals, window.hosts)
+    online = [voter for voter in case.ensemble.voters if voter not in window.gray.offline]
+    return [
+        time
+        for leader in online
+        for size in range(len(online))
+        for others in combinations([voter for voter in online if voter != leader], size)
+        if case.ensemble.are_quorum([leader, *others])
+        if not any({("drops", leader, other), ("drops", other, leader)} & window.gray.links for other in others)
+        for time in may_have_converged(case, intervals, frozenset([leader, *others]), [leader])
+    ]
+
+
+def is_known_limit(case: Case, window: Span, expiry: float, end: float, bound: float) -> bool:
+    """Whether a known limit covers a wait in a gray window that ran out at `expiry`, and lasted until `end`."""
+    places = range(window.first, len(case.sorted) if window.over is None else window.over)
+    for n in (n for n in places if n == window.first or case.sorted[n]["process"] == "nemesis"):
+        for name in case.snapshots[n].gray_faults() if case.snapshots[n].conditions == window.gray else ():
+            first = case.snapshots[n].faults[name].first
+            before, value = case.snapshots[case.sorted.index(first) - 1], first["value"]
+            aimed_at = value.get("targets") or value.get("hosts") or ()
+            hits_leader = any(before.is_established(host) or leads(before.states[host]) for host in aimed_at)
+            limit = {"kind": first["f"], "role": "leader" if hits_leader else "follower"}
+            limit |= {key: value[key] for key in ("shape", "port") if value.get(key)}
+            later = zip(case.sorted[n:], case.snapshots[n:], strict=True)
+            ended = next((op["time"] for op, after in later if after.faults[name].first is not first), FOREVER)
+            if limit in case.value["known_limits"] and first["time"] <= expiry and end - ended <= bound:
+                return True
+    return False
+
+
+def gray_failures(case: Case) -> str:
+    if is_too_imprecise(case):
+        return UNKNOWN
+    waits, unknown, tested = judge_windows(case, gray=True)
+    ran_out = [expiry for _, expiry, _ in waits]
+    verdict = case.of_time(ran_out, unknown=unknown, tested=tested)
+    if verdict != INVALID:
+        return verdict
+    if not case.ensemble.has_sizes:
+        return UNKNOWN
+    bound = convergence_bound(case)
+    standing = [
+        expiry
+        for span, expiry, time in waits
+        if not is_known_limit(case, span, expiry, time[1], case.grown(bound, time))
+    ]
+    withdrawn = any(map(case.after_a_lost_sync, ran_out))
+    verdict = case.of_time(standing, unknown=unknown or withdrawn, tested=True)
+    return case.unless_damage(verdict, standing)
+
+
+def convergence_bound(case: Case) -> float:
     settings = case.value["settings"]
-    bound = case.bound(
+    return case.bound(
         "convergence_s",
         3 * settings.get("init_limit", 0) + settings.get("sync_limit", 0),
         settings.get("max_notification_interval_ms", 60000) + 1000,
     )
-    if is_too_imprecise(case):
-        return UNKNOWN
+
+
+def judge_windows(case: Case, *, gray: bool) -> tuple[list[tuple[Span, float, Interval]], bool, bool]:
+    """Each expiry of the bound with its window and time; whether there is a doubt; whether a window was a test."""
+    bound = convergence_bound(case)
     intervals_by_host = {voter: intervals_of(case, voter) for voter in case.ensemble.voters}
-    ran_out: list[float] = []
+    ran_out = []
     tested = contradicted = False
-    for window in measured(case, [snapshot.situation.majority for snapshot in case.snapshots], of_leader=False):
-        led = may_have_converged(case, intervals_by_host, window.hosts)
+    for window in measured(case, [snapshot.conditions for snapshot in case.snapshots], of_leader=False):
+        if (window.gray is not None) != gray:
+            continue
+        led = may_have_been_led(case, intervals_by_host, window)
         tested |= any(begin <= window.end and window.begin <= end for begin, end in led)
         for time in outside((window.begin, window.end), without_brief(case, window, led)):
             more, saved = accuse(case, window, time, bound, of_leader=False)
-            ran_out += more
+            ran_out += [(window, expiry, time) for expiry in more]
             contradicted |= saved
-    account = Account(case)
-    unknown = (
-        contradicted
-        or not (is_shown(case, "majority") and is_shown(case, "everyone"))
-        or not all(explains(case, stretch, bound) for stretch in account.stretches())
-        or account.has_slow_boot()
-    )
+    stretches = [
+        stretch
+        for stretch in Account(case).stretches()
+        if stretch.is_gray == gray and not any(a < stretch.time[1] and stretch.time[0] < b for _, _, (a, b) in ran_out)
+    ]
+    return ran_out, contradicted or not all(explains(case, stretch, bound) for stretch in stretches), tested
+
+
+def convergence(case: Case) -> str:
+    if is_too_imprecise(case):
+        return UNKNOWN
+    waits, unknown, tested = judge_windows(case, gray=False)
+    unknown |= not (is_shown(case, "majority") and is_shown(case, "everyone")) or Account(case).has_slow_boot()
+    ran_out = [expiry for _, expiry, _ in waits]
     return case.unless_damage(case.of_time(ran_out, unknown=unknown, tested=tested), ran_out)
 
 
@@ -471,22 +543,3 @@ def stepping_down(case: Case) -> str:
         stretches += [Stretch(hosts, by_greatest_time(case, n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
     unknown = contradicted or not all(explains(case, stretch, bound) for stretch in stretches)
     return case.of_time(ran_out, unknown=unknown, tested=tested)
-
-
-def partial_connectivity(case: Case) -> dict[str, float]:
-    """What is measured: the number of windows, and seconds to the millisecond."""
-    parts = [not snapshot.situation.majority and snapshot.situation.is_partly_connected for snapshot in case.snapshots]
-    empty = [part and not snapshot.has_followed_leader() for part, snapshot in zip(parts, case.snapshots, strict=True)]
-    windows, without = lengths(case, parts), lengths(case, empty)
-    return {
-        "windows": len(windows),
-        "total_s": round(sum(windows) / 1e9, 3),
-        "without_leader_s": round(sum(without) / 1e9, 3),
-        "longest_without_leader_s": round(max(without, default=0) / 1e9, 3),
-    }
-
-
-def lengths(case: Case, holds: list[bool]) -> list[int]:
-    """How long something held, each time that it did, by the `time` of the ops."""
-    times = [op["time"] for op in case.sorted]
-    return [max(0, (max(times) if over is None else times[over]) - times[n]) for n, over in spans(holds) if holds[n]]

@@ -8,7 +8,7 @@ from functools import cached_property
 from itertools import accumulate
 
 from tests.checker.referee.case import Case
-from tests.checker.referee.cluster import FOREVER, Interval, Period, impairs
+from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Period, impairs
 
 Hosts = frozenset[str]
 
@@ -69,6 +69,7 @@ class Stretch:
     invoked: list[Interval]
     """The times in which an `invoke` excused it."""
     brief: list[Interval] = field(default_factory=list)
+    is_gray: bool = False
 
 
 def explains(case: Case, stretch: Stretch, bound: float) -> bool:
@@ -142,7 +143,9 @@ class Account:
             return "excused" if majority & self.case.starved_after(n) else "waiting"
         if self.has_leader[n]:
             return "led"
-        if snapshot.verified.majority is None and not snapshot.crashes_cost_the_quorum():
+        if snapshot.conditions is not None:
+            return "excused" if snapshot.conditions.members & self.case.starved_after(n) else "waiting"
+        if snapshot.is_faulted:
             return "faulted"
         return "excused" if snapshot.faults.under_way else "unobserved"
 
@@ -151,8 +154,8 @@ class Account:
         """One after each sorted op."""
         return [self.state_after(n) for n in range(len(self.times))]
 
-    def members(self) -> Iterator[Hosts | None]:
-        """After each op: the verified majority after the last op that may end a stretch."""
+    def members(self) -> Iterator[Conditions | None]:
+        """After each op: the verified conditions after the last op that may end a stretch."""
         members, snapshots = None, self.case.snapshots
         for n, op in enumerate(self.case.sorted):
             if op["process"] == "nemesis":
@@ -164,10 +167,10 @@ class Account:
                     or self.case.changes_membership(n)
                     or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
                 )
-            members = snapshots[n].verified.majority if counts else members
+            members = snapshots[n].verified.conditions if counts else members
             yield members
 
-    def is_brief(self, first: int, over: int, members: list[Hosts | None]) -> bool:
+    def is_brief(self, first: int, over: int, members: list[Conditions | None]) -> bool:
         """Whether the stretch before place `first` goes on at `over`, although the group was led in between."""
         case, (begin, end) = self.case, self.between(first, over)
         last = case.snapshots[over]
@@ -177,7 +180,7 @@ class Account:
             and end - begin < case.detection
             and not case.wrote_soon_after(begin)
             and last.phase != "end"
-            and not (last.faults.under_way and last.situation.majority)
+            and not (last.faults.under_way and last.conditions)
             and not any(
                 op["type"] == "ok" and op["value"]["step"] == "start" and op["value"].get("evidence")
                 for op in case.sorted[first + 1 : over + 1]
@@ -199,17 +202,16 @@ class Account:
             if leaderless[first]:
                 places = [n for n in range(first, len(snapshots) if over is None else over) if self.states[n] != "led"]
                 voters = self.case.ensemble.voters
-                hosts = {
-                    h
-                    for n in places
-                    for h in snapshots[n].situation.majority or snapshots[n].verified.majority or voters
-                }
+                due = [snapshots[n].conditions or snapshots[n].verified.conditions for n in places]
+                hosts = {host for conditions in due for host in (conditions.members if conditions else voters)}
+                is_gray = any(one.is_gray for n in places if (one := snapshots[n].conditions))
                 invoked = [
                     self.between(n, n + 1 if n + 1 < len(snapshots) else None)
                     for n in places
-                    if self.states[n] == "excused" and snapshots[n].situation.majority is None
+                    if self.states[n] == "excused" and snapshots[n].conditions is None
                 ]
-                yield Stretch(frozenset(hosts), self.between(first, over), invoked, [self.between(*b) for b in brief])
+                times = [self.between(*leadership) for leadership in brief]
+                yield Stretch(frozenset(hosts), self.between(first, over), invoked, times, is_gray)
 
     def boots(self, host: str) -> Iterator[list[Interval]]:
         """The timed parts of each boot of a server."""

@@ -2,7 +2,7 @@
 
     judge(Path("history.jsonl"))    # {"unique-leader": "valid", ..., "convergence": "unknown", "verdict": "unknown"}
 
-The history must be well-formed.  `partial-connectivity` is never broken; `Trial.figures` has what it measures.
+The history must be well-formed.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ JUDGES = {
     "linearizable-reads": client_reads.linearizable_reads,
     "evidence": safety.evidence,
     "convergence": liveness.convergence,
+    "gray-failures": liveness.gray_failures,
     "stepping-down": liveness.stepping_down,
 }
 PROMISES = (*JUDGES, "no-crash")
@@ -86,6 +87,8 @@ class Trial:
         unjudged = set(self.run.value.get("unjudged") or ())
         if "best-history" in unjudged:
             unjudged |= {"leader-history", "durability"}
+        if "convergence" in unjudged:
+            unjudged.add("gray-failures")
         judged = {
             name: verdict for name, verdict in by_promise.items() if name not in unjudged and verdict != NOT_JUDGED
         }
@@ -120,14 +123,6 @@ class Trial:
         by_group = [{name: round(ns / 1e9, 3) for name, ns in Account(case).figures().items()} for case in self.cases]
         totals = {state: round(sum(of[state] for of in by_group), 3) for state in STATES}
         return totals | {"longest_leaderless": max((of["longest_leaderless"] for of in by_group), default=0)}
-
-    def figures(self) -> dict[str, float]:
-        """What `partial-connectivity` reports: the number of windows, and seconds to the millisecond."""
-        by_group = [liveness.partial_connectivity(case) for case in self.cases]
-        return {
-            name: round((max if name.startswith("longest") else sum)([of[name] for of in by_group] or [0]), 3)
-            for name in ("windows", "total_s", "without_leader_s", "longest_without_leader_s")
-        }
 
 
 class LeaseTrial:

@@ -70,7 +70,6 @@ def test_an_unknown_run_says_why_and_what_to_do_and_a_valid_one_lists_only_judge
     expect(page.locator(".advice, #broke")).to_have_count(0)
     judged = [result.name for result in check(tmp_path).results if result.judged]
     expect(page.locator(".tally a")).to_have_text(judged)
-    assert "partial-connectivity" not in judged
 
     story.entries = [entry for entry in story.entries if entry[2].f != "end"]
     page = open_story(open_report, story, tmp_path)

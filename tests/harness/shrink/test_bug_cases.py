@@ -60,7 +60,8 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert len(planted) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
-    assert promises == {name for name, promise in catalog.judged_in(AMONG_SERVERS).items() if not promise.opt_in}
+    judged = catalog.judged_in(AMONG_SERVERS)
+    assert promises == {catalog.claimed_as(name) for name, promise in judged.items() if not promise.opt_in}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
