@@ -45,6 +45,7 @@ from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
+from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
@@ -94,14 +95,16 @@ class Worker:
 class Controller:
     """One session of a campaign.  `run` returns when the time is up, or it has to stop."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, log: Callable[[str], None]) -> None:
+    def __init__(
+        self, folder: Path, plan: CampaignPlan, length_s: float, log: Callable[[str], None], trust: Trust = NO_TRUST
+    ) -> None:
         """Lock the campaign for a session of `length_s` seconds. Raises UsageError if another controller has it."""
         self.folder = folder
         self.plan = plan
         self._log = log
         self._length_s = length_s
         self._run_lengths_s = run_lengths_s(plan)
-        self.state = CampaignState(folder, plan, log)
+        self.state = CampaignState(folder, plan, log, trust)
         self.state.on_full = self._on_disk_full
         self._notifier = Notifier(self.state, log)
         self._started_at = time.monotonic()

@@ -31,6 +31,7 @@ from onethrone.harness.campaign.totals import (
     quantity,
     read_totals,
 )
+from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
 
@@ -49,7 +50,7 @@ MB = 1_000_000
 class CampaignState:
     """The journal and totals of one campaign, locked for one controller."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, log: Callable[[str], None]) -> None:
+    def __init__(self, folder: Path, plan: CampaignPlan, log: Callable[[str], None], trust: Trust = NO_TRUST) -> None:
         """Raises UsageError if another controller has the lock, or the journal is damaged or lost."""
         self.folder = folder
         self.plan = plan
@@ -63,7 +64,7 @@ class CampaignState:
         self._highlights: dict[str, retention.Highlights] = {}
         """Of the passing runs on disk, so that each outcome is read once."""
         self._log = log
-        self._lock = lock(folder / ".lock", "campaign")
+        self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
         if not self.totals.last_at:
             _refuse_to_overwrite(folder)

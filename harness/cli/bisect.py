@@ -107,7 +107,7 @@ def bisect(
         bisection.runs_per_release = runs or RUNS
         plan = within_limits(with_consent(plan, options), options)
         run_folder = _create_folder(plan, bisection, results)
-    _search(run_folder, plan, bisection, quiet)
+    _search(run_folder, plan, bisection, quiet, options)
     return _print(run_folder, bisection, as_json)
 
 
@@ -124,13 +124,13 @@ def _load(path: Path, options: Options) -> tuple[Plan, Bisection]:
     return plan, bisection
 
 
-def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, quiet: bool) -> None:
+def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, quiet: bool, options: Options) -> None:
     """Try releases until there is an answer."""
     from onethrone.harness.experiments.bisect.runner import BisectRunner
     from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
-    with resumable(run_folder, NAME, "bisection", progress) as series:
+    with resumable(run_folder, NAME, "bisection", progress, trust_of(options)) as series:
         BisectRunner(series, plan, bisection, progress).run()
 
 

@@ -207,7 +207,7 @@ def _start(options: _Options) -> int:
         with progress.as_current():
             plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
-    return _run_session(folder, plan, plan.length_s, False, options.as_json, options.quiet)
+    return _run_session(folder, plan, plan.length_s, False, options)
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
@@ -230,7 +230,7 @@ def _resume(options: _Options) -> int:
     length_s = options.length_s or max(0.0, plan.length_s - active_s)
     if options.dry_run:
         return _print_forecast(forecast.forecast(plan, length_s), options.as_json)
-    return _run_session(folder, plan, length_s, True, options.as_json, options.quiet)
+    return _run_session(folder, plan, length_s, True, options)
 
 
 def _print_forecast(expected: forecast.Forecast, as_json: bool) -> int:
@@ -327,23 +327,21 @@ def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
     )
 
 
-def _run_session(
-    folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, as_json: bool, quiet: bool
-) -> int:
+def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, options: _Options) -> int:
     from onethrone.harness.results import folder as folders
 
-    progress = Progress(quiet=quiet)
+    progress = Progress(quiet=options.quiet)
     log = progress.log
     run_folder = folders.reopen(folder)
-    session = Controller(folder, plan, length_s, log)
+    session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run))
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
-    if length_s and plan.simulator.processes and not quiet:
+    if length_s and plan.simulator.processes and not options.quiet:
         suggest_compiling()
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):
         session.run()
-    return print_results(folder, as_json, _summary(folder))
+    return print_results(folder, options.as_json, _summary(folder))
 
 
 def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = None) -> int:

@@ -130,7 +130,7 @@ def failover(
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
-    with resumable(run_folder, NAME, "measurement", progress) as series:
+    with resumable(run_folder, NAME, "measurement", progress, trust_of(options)) as series:
         result = Measurement(series, plan, progress, before).run()
     if as_json:
         click.echo(

@@ -276,6 +276,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
     from onethrone.harness.plan import written_schedule
     from onethrone.harness.plan.schema import host_names
+    from onethrone.harness.plan.trust import Trust
     from onethrone.harness.report.next_steps import story_of
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed)
@@ -283,7 +284,9 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max)
     progress = Progress(quiet=options.quiet)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
-        shrunk = shrink_on_hosts(plan, schedule, promises, suspects, folder, effort, progress)
+        shrunk = shrink_on_hosts(
+            plan, schedule, promises, suspects, folder, effort, progress, Trust("trust" in options.of_run)
+        )
     test = next(map(str, (folder / pytest_file.FOLDER).glob("test_*.py")), None)
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}

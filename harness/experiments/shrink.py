@@ -40,6 +40,7 @@ from onethrone.harness.experiments import pytest_file
 from onethrone.harness.experiments.suspects import Suspects, condensed
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.best_effort import warn_on_error
@@ -245,6 +246,7 @@ def shrink_on_hosts(
     out: Path,
     effort: Effort,
     progress: Progress,
+    trust: Trust = NO_TRUST,
 ) -> ShrunkOnHosts:
     """Find the smallest schedule that breaks a promise on the plan's hosts, and save it in `out` with all runs.
 
@@ -260,7 +262,7 @@ def shrink_on_hosts(
     """
     if not _is_for_search(out):
         raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
-    with Series(out, "search", progress) as series:
+    with Series(out, "search", progress, trust) as series:
         search = HostSearch(plan, schedule, promises, suspects, series, effort, progress.log)
         try:
             search.save()

@@ -4,7 +4,7 @@ The model.  A file may be compressed, in UTF-8 or UTF-16, with any line ends.  B
 NULs end a line: a crash leaves them where the disk lost the end of a file.  Memory is bounded, so a huge line is cut.
 A line whose end may be missing is marked, because "term 1" may have been "term 12".
 
->>> list(lines_of(io.BytesIO(b"one\r\ntw\0\0\0three\n"), []))
+>>> list(lines_of(io.BytesIO(b"one\r\ntw\0\0\0three\n"), [], lambda excess: None))
 [(1, 'one', False), (2, 'tw', True), (2, 'three', False)]
 """
 
@@ -30,7 +30,9 @@ LINE_CHARS_MAX = 1 << 18
 EXPANSION_MAX = 500
 """A file that expands by more than this factor is a decompression bomb, not a log.  Real logs reach about 100."""
 EXPANSION_FREE_BYTES = 16 << 20
-"""Any file may expand to this size."""
+"""By how much all files of an import together may expand beyond that."""
+LINE_BYTES_MIN = 80
+"""A line counts as at least this many bytes of expansion, because short lines take as long to parse as long ones."""
 
 _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"\x1f\x8b": gzip.open,
@@ -45,6 +47,8 @@ _OTHER_FORMATS = {
     (0, b"LPKSHHRH"): "a binary journal; convert it with `journalctl -o short-iso-precise --file`",
 }
 _NOT_TEXT = re.compile("[\x01-\x08\x0e-\x1a\x1c-\x1f\ufffd]|\0+")
+_RECORD_MARKS = ("\n", "\0", "\\n", '{"')
+"""Wherever one of these stands, another record may begin."""
 _NULS = re.compile("\0+")
 
 
@@ -52,10 +56,31 @@ class NotALog(Exception):
     """A file cannot be read as a log.  The message says what it is instead."""
 
 
-def lines_of(file: IO[bytes], notes: list[str]) -> Iterator[Line]:
-    """The lines of a seekable file.  Adds a phrase to `notes` for anything unusual.  Raises NotALog and OSError."""
+class Allowance:
+    """What is left of `EXPANSION_FREE_BYTES` in one import."""
+
+    def __init__(self) -> None:
+        self._left = EXPANSION_FREE_BYTES
+        self._taken: dict[object, int] = {}
+
+    def take(self, file: object, excess: int) -> None:
+        """Lets a file exceed its own limit by this much in all, however often it is read.  Raises NotALog."""
+        if (more := excess - self._taken.get(file, 0)) > 0:
+            if more > self._left:
+                raise NotALog(f"it expands to over {EXPANSION_MAX} times its size; unpack it first if it is a log")
+            self._left, self._taken[file] = self._left - more, excess
+
+
+def lines_of(file: IO[bytes], notes: list[str], take: Callable[[int], None]) -> Iterator[Line]:
+    """The lines of a seekable file.  Adds a phrase to `notes` for anything unusual.  Raises NotALog and OSError.
+
+    `take` is the file's `Allowance.take`.
+    """
     number, rest, is_too_long = 1, "", False
-    for text in _texts(file, notes):
+    excess = -EXPANSION_MAX * file.seek(0, io.SEEK_END)
+    for size, text in _texts(file, notes):
+        excess += max(size, LINE_BYTES_MIN * max(map(text.count, _RECORD_MARKS)))
+        take(excess)
         *lines, last = text.split("\n")
         if lines:
             first = rest if is_too_long else rest + lines[0]
@@ -86,7 +111,8 @@ def add_note(notes: list[str], note: str) -> None:
         notes.append(note)
 
 
-def _texts(file: IO[bytes], notes: list[str]) -> Iterator[str]:
+def _texts(file: IO[bytes], notes: list[str]) -> Iterator[tuple[int, str]]:
+    """The size of each chunk in bytes, and its text."""
     chunks = _chunks(file, notes)
     head = next(chunks, b"")
     encoding = _encoding(head)
@@ -102,28 +128,25 @@ def _texts(file: IO[bytes], notes: list[str]) -> Iterator[str]:
         if "\0" in text:
             add_note(notes, "it has NUL bytes, as after a crash or a rotation")
             text = _NULS.sub("\0", text)
-        yield text.replace("\r", "\n") if has_only_returns else text
+        yield len(chunk), text.replace("\r", "\n") if has_only_returns else text
 
 
 def _chunks(file: IO[bytes], notes: list[str]) -> Iterator[bytes]:
-    size = file.seek(0, io.SEEK_END)
     file.seek(0)
     magic = file.read(6)
     file.seek(0)
     decompress = next((opener for start, opener in _DECOMPRESSORS.items() if magic.startswith(start)), None)
     if decompress is None:
         return iter(lambda: file.read(CHUNK_BYTES), b"")
-    return _decompressed(decompress(file), max(EXPANSION_FREE_BYTES, EXPANSION_MAX * size), notes)
+    return _decompressed(decompress(file), notes)
 
 
-def _decompressed(file: io.BufferedIOBase, bytes_max: int, notes: list[str]) -> Iterator[bytes]:
+def _decompressed(file: io.BufferedIOBase, notes: list[str]) -> Iterator[bytes]:
     size = 0
     with file:
         try:
             while chunk := file.read1(CHUNK_BYTES):  # `read` would lose the bytes before the damage
                 size += len(chunk)
-                if size > bytes_max:
-                    raise NotALog(f"it expands to over {EXPANSION_MAX} times its size; unpack it first if it is a log")
                 yield chunk
         except (EOFError, OSError, zlib.error, lzma.LZMAError):
             if not size:

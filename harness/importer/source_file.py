@@ -9,6 +9,7 @@ import io
 import os
 from collections import deque
 from collections.abc import Container, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import IO, Any
 
@@ -16,7 +17,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.importer.log_stream import Account, RecordStream, entries
-from onethrone.harness.importer.log_text import Line, NotALog, add_note, lines_of
+from onethrone.harness.importer.log_text import Allowance, Line, NotALog, add_note, lines_of
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import Record, Timestamp
 from onethrone.harness.systems.log_timestamps import DAY_NS
@@ -91,7 +92,9 @@ class SourceFile:
         repeated: The number of entries at its start that an earlier file has too.  `records` leaves them out.
     """
 
-    def __init__(self, path: str, name: str, spool: Spool, span: range, *, is_spooled: bool) -> None:
+    def __init__(
+        self, path: str, name: str, spool: Spool, span: range, allowance: Allowance, *, is_spooled: bool
+    ) -> None:
         self.path, self.name = path, name
         self.notes: list[str] = []
         self.account = Account()
@@ -100,6 +103,7 @@ class SourceFile:
         self.anchor: tuple[int, str] | None = None
         self.length = self.repeated = 0
         self._spool, self._span, self._is_spooled = spool, span, is_spooled
+        self._take = partial(allowance.take, self)
         self._reversed_blocks: list[range] = []
 
     def records(self) -> Iterator[Record]:
@@ -119,7 +123,7 @@ class SourceFile:
                 yield from msgspec.json.decode(block.read(), type=list[Line])
         if not self._reversed_blocks:
             with self._open() as file:
-                yield from entries(lines_of(file, self.notes))
+                yield from entries(lines_of(file, self.notes, self._take))
 
     def _open(self) -> IO[bytes]:
         if self._is_spooled:

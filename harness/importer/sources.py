@@ -28,7 +28,7 @@ from pathlib import PurePath
 from typing import IO
 
 from onethrone.harness import UsageError
-from onethrone.harness.importer.log_text import CHUNK_BYTES, NotALog
+from onethrone.harness.importer.log_text import CHUNK_BYTES, Allowance, NotALog
 from onethrone.harness.importer.source_file import SourceFile, Spool, reason_of
 from onethrone.harness.systems.log_timestamps import DAY_NS
 
@@ -39,6 +39,11 @@ PIPE_SILENCE_S = 60.0
 """Seconds without data after which a pipe counts as ended."""
 ROTATION_OVERLAP_NS = 10_000_000
 """How far the threads of a server may log out of order, across a rotation."""
+COMPARED_MAX = 20
+COMPARED_FREE_LINES = 1_000_000
+"""In the search for copies, the lines that may be read: this many times those of all files, and this many more."""
+OPENING_LINES = 200
+"""Opening two files takes as long as reading this many lines."""
 STANDARD_INPUT = "standard input"
 
 _NAMED = re.compile(r"([^/=]+)=(.+)", re.DOTALL)
@@ -111,6 +116,7 @@ class _Finder:
         self.files: dict[Hashable, SourceFile] = {}
         self.skipped: list[SkippedFile] = []
         self._spool = spool
+        self._allowance = Allowance()
         self._folders: set[Hashable] = set()
 
     def add_argument(self, argument: str) -> None:
@@ -137,7 +143,7 @@ class _Finder:
         if self._is_new(key, path, name):
             notes: list[str] = []
             span = self._spool.append(_drained(pipe, notes))
-            self.files[key] = SourceFile(path, name, self._spool, span, is_spooled=True)
+            self.files[key] = SourceFile(path, name, self._spool, span, self._allowance, is_spooled=True)
             self.files[key].notes += notes
 
     def _add_tree(self, root: str, name: str) -> None:
@@ -163,7 +169,9 @@ class _Finder:
         if not stat.S_ISREG(status.st_mode):
             raise NotALog("not a regular file")
         if self._is_new(key, path, name):
-            self.files[key] = SourceFile(path, name, self._spool, range(status.st_size), is_spooled=False)
+            self.files[key] = SourceFile(
+                path, name, self._spool, range(status.st_size), self._allowance, is_spooled=False
+            )
         return []
 
     def _is_new(self, key: Hashable, path: str, name: str) -> bool:
@@ -216,11 +224,17 @@ def _join_copies(files: list[SourceFile], skipped: list[SkippedFile]) -> list[Lo
 
     logs: list[Log] = []
     log_of: dict[SourceFile, Log] = {}
+    surveyed = _filter_readable(survey, files, skipped)
+    lines_left = COMPARED_FREE_LINES + COMPARED_MAX * sum(file.length for file in surveyed)
 
     def join(file: SourceFile) -> None:
+        nonlocal lines_left
         others = holders[file.anchor[1]] if file.anchor else {}
         for other in reversed([other for other in log_of if other in others]):
-            log = log_of[other]
+            log, cost = log_of[other], other.length + OPENING_LINES
+            if cost > lines_left:
+                raise NotALog("too many other files have its first line; give fewer files")
+            lines_left -= cost
             if (not file.name or log.name in ("", file.name)) and _continues(file, other, others[other], log):
                 break
         else:
@@ -228,7 +242,7 @@ def _join_copies(files: list[SourceFile], skipped: list[SkippedFile]) -> list[Lo
         log.files.append(file)
         log_of[file] = log
 
-    _filter_readable(join, sorted(_filter_readable(survey, files, skipped), key=order), skipped)
+    _filter_readable(join, sorted(surveyed, key=order), skipped)
     return logs
 
 

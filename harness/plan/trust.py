@@ -186,6 +186,12 @@ def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
         raise Untrusted(path, list(dict.fromkeys([*unsafe, *_links_out(resumed)])))
 
 
+def admit_folder(folder: Path, trust: Trust) -> None:
+    """Raise Untrusted if a folder that a command is about to write into has links that lead out of it."""
+    if not trust.granted and (links := list(_links_out(folder))):
+        raise Untrusted(folder, links)
+
+
 def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bool = True) -> None:
     """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError.
 

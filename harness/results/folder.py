@@ -4,7 +4,7 @@
 
 `results/<name>/latest` leads to the newest folder of that name, and `results/current` to the one that is in progress.
 `results/latest` leads to the newest run or campaign, so `check` and `report` always accept it.  A link is replaced by
-renaming a new one over it, so a reader never finds it missing.
+renaming a new one over it, so a reader never finds it missing.  Anything else of that name is left alone.
 """
 
 from __future__ import annotations
@@ -13,18 +13,20 @@ import contextlib
 import os
 import re
 import shutil
-import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.common import files, provenance
+from onethrone.harness.common.embedding import notify
 
 STAMP = "%Y%m%dT%H%M%SZ"
 """The name of a run's folder: when it was made."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_STAMPED = re.compile(r"(?:^|/)\d{8}T\d{6}Z(?:-\d+)?$")
 _MAX_RUNS_PER_SECOND = 1000
 
 
@@ -201,8 +203,18 @@ def resolve(path: Path) -> Path:
     return real.relative_to(here) if real.is_relative_to(here) else real
 
 
+def _is_replaceable(link: Path) -> bool:
+    """Whether nothing has this name, or a link of ours: one to a folder that we named, or to a run."""
+    try:
+        return bool(_STAMPED.search(os.readlink(link))) or provenance.is_run(link)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
 def _link(link: Path, target: Path) -> None:
-    temporary = link.with_name(f".{link.name}.{threading.get_native_id()}")
-    temporary.unlink(missing_ok=True)
+    if not _is_replaceable(link):
+        notify(f"{link} is not a link to a run, so it stays as it is")
+        return
+    temporary = files.temporary_path(link)
     temporary.symlink_to(os.path.relpath(target, link.parent))
     os.replace(temporary, link)

@@ -797,7 +797,8 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     The servers are stopped.  A lack of CPU time is not listed here: the history already says that a host was
     starved (`checker.excuses`).
     """
-    reachable = reachability.recheck(cluster.remotes, cluster.addresses, system.profile().ports, cluster.privilege)
+    ports = () if isinstance(system, AttachedSystem) else system.profile().ports  # attached servers still hold theirs
+    reachable = reachability.recheck(cluster.remotes, cluster.addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}
     for problem in reachable.problems:
         by_host.setdefault(problem.host, []).append(problem.what)

@@ -19,6 +19,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.plan.trust import NO_TRUST, Trust, admit_folder
 
 
 class Journal:
@@ -65,14 +66,16 @@ def lines(path: Path) -> Iterator[bytes]:
         yield from (line for line in file if line.endswith(b"\n"))
 
 
-def lock(file: Path, noun: str) -> int:
+def lock(file: Path, noun: str, trust: Trust = NO_TRUST) -> int:
     """Lock a file of a folder until the returned descriptor is closed, or this process exits.
+
+    Every command that resumes a folder comes through here, so this is where links that lead out of it are refused.
 
     Args:
         noun: What the folder holds, such as "campaign".
 
     Raises:
-        UsageError: Another process has the lock.
+        UsageError: Another process has the lock, or the folder has such links and is not trusted.
         OSError: The file cannot be created.
     """
     fd = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)
@@ -83,4 +86,9 @@ def lock(file: Path, noun: str) -> int:
         raise UsageError(
             f"{file.parent}: this {noun} is already running", remedy="Wait for it, or stop it first."
         ) from None
+    try:
+        admit_folder(file.parent, trust)
+    except UsageError:
+        os.close(fd)
+        raise
     return fd

@@ -42,6 +42,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
+from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
@@ -68,11 +69,11 @@ class Series:
         records: Every run that has a history, in the order in which they were recorded.
     """
 
-    def __init__(self, folder: Path, noun: str, progress: Progress) -> None:
+    def __init__(self, folder: Path, noun: str, progress: Progress, trust: Trust = NO_TRUST) -> None:
         """Open a folder, new or not.  `noun` names the series in errors.
 
         Raises:
-            UsageError: The folder cannot be written, its journal is damaged, or another process has it open.
+            UsageError: The folder cannot be written, its journal is damaged, or `journal.lock` refuses it.
             HarnessError: There is no room to record an earlier run.
         """
         self.folder = folder
@@ -81,7 +82,7 @@ class Series:
         with contextlib.ExitStack() as resources:
             try:
                 folder.mkdir(parents=True, exist_ok=True)
-                resources.callback(os.close, journal.lock(folder / JOURNAL, noun))
+                resources.callback(os.close, journal.lock(folder / JOURNAL, noun, trust))
                 self.records = _read(folder / JOURNAL, noun)
                 self._journal = resources.enter_context(contextlib.closing(journal.Journal(folder / JOURNAL)))
             except OSError as error:
@@ -112,6 +113,7 @@ class Series:
             HarnessError: The run left a fault on the hosts, it could not begin, or its process died.
             UsageError: The plan cannot run, or not on these hosts.
         """
+        plan = plan.replace(name=plan.name or system_of(plan).profile().name)
         text = "" if schedule is None else schedule.to_json()
         signalled: list[int] = []
 
@@ -186,9 +188,9 @@ class Series:
 
 
 @contextlib.contextmanager
-def resumable(folder: RunFolder, command: str, noun: str, progress: Progress) -> Iterator[Series]:
+def resumable(folder: RunFolder, command: str, noun: str, progress: Progress, trust: Trust) -> Iterator[Series]:
     """The series of a command that has `--resume`.  If anything ends the block early, it logs how to continue."""
-    with Series(folder.path, noun, progress) as series:
+    with Series(folder.path, noun, progress, trust) as series:
         progress.log(f"this {noun} is saved in {folder.path}")
         try:
             with folder.in_progress(has_verdict=False):

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
@@ -29,6 +29,7 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     Profile,
     PromiseClaim,
+    ServerPort,
     ServerSpec,
     System,
 )
@@ -120,6 +121,7 @@ class ConfiguredServers:
             each of its groups.
         leader_groups: With many leaders, the groups that the run judges.
         client_ports: Each server's port for clients, by host, if `settings` does not have it.
+        peer_ports: The TCP ports on which the servers reach each other, if `settings` does not have them all.
     """
 
     settings: Any
@@ -131,6 +133,7 @@ class ConfiguredServers:
     states: Mapping[str, StateReport | Sequence[StateReport]] = field(default_factory=dict)
     leader_groups: Sequence[GroupCreated] = ()
     client_ports: Mapping[str, int] = field(default_factory=dict)
+    peer_ports: Collection[int] = ()
 
 
 @runtime_checkable
@@ -175,17 +178,18 @@ class AttachedSystem:
         self.leader_groups = configured.leader_groups
 
     def profile(self) -> Profile:
-        """It has no clients, and lists no ports, because they are not expected to be free."""
+        """It has no clients, and lists only the ports on which the servers reach each other."""
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
         reason = "a server that is attached does not report enough for it"
         for name, promise in catalog.judged_in(AMONG_SERVERS).items():
             if NOT_PROVIDED.intersection(promise.needs):
                 claims[name] = PromiseClaim(name, "reported", why=reason)
+        ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         return dataclasses.replace(
             profile,
             claims=tuple(claims.values()),
-            ports=(),
+            ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
         )

@@ -86,7 +86,13 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         [host for host, member in members.items() if member.learner],
         states={host: member.raft.report() for host, member in members.items()},
         client_ports={host: member.port for host, member in members.items()},
+        peer_ports={port for host, server in servers.items() for port in _peer_ports(server, options[host])},
     )
+
+
+def _peer_ports(server: RunningServer, option: Callable[[str], str]) -> frozenset[int]:
+    ports = re.findall(r":(\d{1,5})(?![\w:\]])", option("listen-peer-urls")) or [EtcdSettings().peer_port]
+    return server.listens.intersection(map(int, ports))
 
 
 def _member(server: RunningServer) -> Member:

@@ -33,7 +33,9 @@ _RESERVED = {
 }
 
 _COMMENT = re.compile(r"(?:^|[ \t])#.*", re.MULTILINE)
-_SCALAR = re.compile(r"""(?:^|[{,])[ \t]*["']?([\w-]+)["']?[ \t]*:[ \t]*["']?([\w.-]*)""", re.MULTILINE)
+_SCALAR = re.compile(
+    r"""(?:^|[{,])[ \t]*["']?([\w-]+)["']?[ \t]*:[ \t]*["']?([\w.-]*(?:://[^\s"'}]*)?)""", re.MULTILINE
+)
 
 
 class EtcdSettings(SystemSettings, frozen=True):
@@ -80,7 +82,7 @@ def is_supported(version: str) -> bool:
 
 
 def yaml_scalars(text: str) -> dict[str, str]:
-    """The keys of etcd's configuration file, which is YAML or JSON.  A value that is not one word is empty or cut off.
+    """The keys of etcd's configuration file, which is YAML or JSON.  Only words and URLs are read in full.
 
     >>> yaml_scalars("election-timeout: 500  # ms\\n# name: n1\\nlog-level: 'warn'")
     {'election-timeout': '500', 'log-level': 'warn'}

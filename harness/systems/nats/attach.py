@@ -31,12 +31,17 @@ Query = Callable[[str], str]
 """Sends a request to a server's monitoring port, and returns the response."""
 
 
+class _Routes(msgspec.Struct):
+    cluster_port: int = 0
+
+
 class _Varz(msgspec.Struct):
     version: Annotated[str, Meta(pattern=r"^[\w.+-]{1,40}\Z")]
     port: int
     ping_interval: Annotated[int, Meta(gt=0)]
     """In nanoseconds."""
     ping_max: Annotated[int, Meta(gt=0)]
+    cluster: _Routes = msgspec.field(default_factory=_Routes)
 
 
 class _Stream(msgspec.Struct):
@@ -123,6 +128,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         leader_groups=groups,
         states={host: member.states for host, member in members.items()},
         client_ports={host: member.varz.port for host, member in members.items()},
+        peer_ports={member.varz.cluster.cluster_port for member in members.values()} - {0},
     )
 
 

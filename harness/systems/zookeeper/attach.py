@@ -66,6 +66,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
             for host, sid in sids.items()
             if (state := _query_state(servers[host], sid, settings.client_port))
         },
+        peer_ports={int(member[key]) for member in members.values() for key in ("quorum", "election")},
     )
 
 

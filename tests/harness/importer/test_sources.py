@@ -259,6 +259,20 @@ def test_everything_else_in_a_folder_is_skipped_with_a_reason(monkeypatch: pytes
     assert skipped["all.tgz"] == "a tar archive; unpack it first"
 
 
+def test_all_files_share_one_allowance_which_counts_short_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_text, "EXPANSION_FREE_BYTES", 500_000)
+    write({name: bz2.compress(log(server=name).encode() + b"x\n" * 5000) for name in "ab"})
+    write({"c": bz2.compress(log(server="c").encode())})
+    logs, skipped = read("a", "b", "c")
+    assert (set(logs), set(skipped)) == ({"a", "c"}, {"b"})
+
+
+def test_files_with_one_first_line_are_not_compared_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sources, "COMPARED_FREE_LINES", 0)
+    write({name: log(0, 1) + log(1, 3, server=name) for name in "abc"})
+    assert list(read(".")[1].values()) == ["too many other files have its first line; give fewer files"] * 2
+
+
 def test_pipes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(gzip.compress(log().encode()))))
     monkeypatch.setattr(sources, "PIPE_SILENCE_S", 0.01)

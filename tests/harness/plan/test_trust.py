@@ -26,6 +26,7 @@ from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common import provenance
+from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import hints_of
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release
 from onethrone.harness.experiments.bisect.versions import Installer
@@ -36,6 +37,7 @@ from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import packed_run as packed
+from onethrone.harness.series.runner import Series
 from onethrone.harness.shrink import test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -314,6 +316,21 @@ def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -
     edit(folder / journal.FILE, "h00002", "../../precious")
     with pytest.raises(UsageError, match=r"campaign\.jsonl:4"):
         read_totals(folder)
+
+
+def test_no_command_resumes_a_folder_with_a_link_out_of_it(onethrone: Command) -> None:
+    for name in ("sent", "mine"):
+        Path(name).mkdir()
+    Path("sent/plan.toml").write_text('system = "etcd"\n[hosts]\nmake = "lab:3"\n')
+    Path("sent/schedule.json").write_text('{"faults": [{"kind": "kill", "targets": "follower", "for": 1}]}')
+    Path("sent/search.json").touch()
+    Path("sent/runs").symlink_to("../mine")
+    code, output = onethrone("shrink", "sent", "--out", "sent", "--promise", "convergence")
+    assert (code, "link = runs -> " in output, os.listdir("mine")) == (254, True, []), output
+    with pytest.raises(trust.Untrusted):
+        Series(Path("sent"), "search", Progress(quiet=True))
+    with Series(Path("sent"), "search", Progress(quiet=True), trust.Trust(granted=True)) as series:
+        assert not series.records
 
 
 def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:

@@ -51,3 +51,15 @@ def test_results_that_cannot_be_written_are_a_clear_error(tmp_path: Path) -> Non
     (tmp_path / "file").write_text("")
     with pytest.raises(UsageError, match="choose another --results"):
         folder.create(tmp_path / "file", "night")
+
+
+def test_only_links_of_ours_are_replaced(tmp_path: Path) -> None:
+    (tmp_path / "latest").write_text("my notes")
+    (tmp_path / "current").symlink_to("releases/3")
+    (tmp_path / "night").mkdir()
+    (tmp_path / "night" / "latest").symlink_to("20260101T000000Z-1")
+    run = folder.create(tmp_path, "night")
+    with run.in_progress():
+        assert (tmp_path / "night" / "latest").resolve() == run.path
+    assert (tmp_path / "latest").read_text() == "my notes"
+    assert (tmp_path / "current").readlink() == Path("releases/3")

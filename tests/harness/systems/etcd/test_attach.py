@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.attached import AttachedSystem, RunningServer
 from onethrone.harness.systems.etcd.attach import configured
 from onethrone.harness.systems.etcd.system import Etcd
 from onethrone.harness.systems.interface import Ensemble, Node
@@ -29,7 +29,7 @@ def server(
     fields: dict[str, Any] = {
         "argv": argv,
         "listens": frozenset({2380, 4001}),
-        "read": lambda path: b'{"name": "n1", "election-timeout": 3000}',
+        "read": lambda path: b'{"name": "n1", "election-timeout": 3000, "listen-peer-urls": "https://n2:7001"}',
         "query": lambda port, text: OK + responses[text.split()[1]] if port == 4001 else "HTTP/1.0 404 Not Found",
         "backlog": list,
         "getenv": lambda name: env.get(name, ""),
@@ -51,6 +51,23 @@ def test_a_file_overrides_flags_and_flags_override_variables() -> None:
         }
     )
     assert (found.settings.election_ms, found.settings.heartbeat_ms, found.observers) == (3000, 100, ["n3"])
+
+
+@pytest.mark.parametrize(
+    ("flags", "ports"),
+    [
+        ("", [2380]),
+        ("--config-file=etcd.json", [2380, 7001]),
+        ("--listen-peer-urls http://[fe80::1]:7001,http://n2:2380", [2380, 7001]),
+    ],
+)
+def test_faults_on_a_port_know_where_the_peers_connect(flags: str, ports: list[int]) -> None:
+    slow = {"ETCD_ELECTION_TIMEOUT": "3000"}
+    listens = frozenset({1, 2380, 4001, 7001})
+    servers = {host: server(host, flags * (host == "n2"), slow, listens=listens) for host in IDS}
+    config, ensemble = configured(servers), Ensemble({host: Node(host, sid) for sid, host in enumerate(IDS, 1)})
+    profile = AttachedSystem(Etcd(config.settings, ensemble), ensemble, servers, config).profile()
+    assert [port.number for port in profile.ports if port.peers] == ports
 
 
 def test_a_follower_keeps_its_leader_in_a_new_term_although_the_log_never_named_it() -> None:
