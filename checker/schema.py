@@ -167,6 +167,10 @@ class RunOp(msgspec.Struct, dict=True):
     """The opt-in promises that the system claims.  Parsing adds the others to `unjudged`."""
     known_limits: list[KnownLimit] | None = None
     """None in a history from before `gray-failures`.  Its faults have no sizes, and that promise convicts nobody."""
+    why: Any = None
+    """Promise -> why it is not judged, or how its bound is calculated; for messages."""
+    impossible_faults: dict[str, str] = {}
+    """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")

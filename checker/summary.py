@@ -18,7 +18,7 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.promises.interface import Promise
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
 from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import UNSORTED_REPORTS, Bound
+from onethrone.checker.schema import UNSORTED_REPORTS, Bound, RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.checker.wording import Phrases, PromiseSummary
 
@@ -71,6 +71,51 @@ def _longer(one_s: float | None, other_s: float | None) -> float | None:
     return max((time_s for time_s in (one_s, other_s) if time_s is not None), default=None)
 
 
+class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a run cannot test, however long it lasts.  Each kind of fault, and each promise, comes with the reason."""
+
+    faults: dict[str, str] = {}
+    promises: dict[str, str] = {}
+
+    @classmethod
+    def of(cls, run: RunOp, results: Collection[Result] = ()) -> Untestable:
+        """What the op `run` states, and the promises for which `results` show that the system reported nothing."""
+        if not run.faults_known:  # logs test nothing, and their verdict says so
+            return cls()
+        why = run.why if isinstance(run.why, dict) else {}
+        unreported = {r.name: r.reasons[0] for r in results if not r.judged and r.reasons and not r.stats}
+        promises = {
+            name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
+            for name, promise in catalog.judged_in(run.election).items()
+            if name in run.unjudged or (promise.opt_in and name not in run.claimed)
+        }
+        promises |= {name: reason for name, reason in unreported.items() if name not in promises}
+        return cls(run.impossible_faults, promises)
+
+    @property
+    def sentence(self) -> str:
+        """The names in one sentence; empty if there are none.
+
+        >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
+        'Could not be tested: the fault delay; the promises votes and stored.'
+        """
+        lists = "; ".join(filter(None, [_named("fault", self.faults), _named("promise", self.promises)]))
+        return lists and f"Could not be tested: {lists}."
+
+    @property
+    def reasons(self) -> list[str]:
+        """A line for each reason, such as "the faults delay and reorder: WHY"."""
+        return [
+            f"{_named(noun, [name for name in reasons if reasons[name] == why])}: {why}"
+            for noun, reasons in (("fault", self.faults), ("promise", self.promises))
+            for why in dict.fromkeys(reasons.values())
+        ]
+
+
+def _named(noun: str, names: Collection[str]) -> str:
+    return f"the {noun}{'s' * (len(names) > 1)} {join_with_and(list(names))}" if names else ""
+
+
 def stat_labels(promise: str) -> Mapping[str, str]:
     """Returns the `Promise.stat_labels` of a promise; none for one that is not built in."""
     return catalog.promises()[promise].stat_labels if promise in catalog.promises() else {}
@@ -87,13 +132,13 @@ class Summary(NamedTuple):
     text: str
     headline: str
     details: str
-    """What follows the headline, except for violations and the longest times, which pages show themselves."""
+    """What follows the headline, less what pages show themselves: violations, `LongestTimes` and `Untestable`."""
 
 
 def summarize(
     valid: Valid,
     results: Mapping[str, Result],
-    unjudged: Sequence[str],
+    untestable: Untestable,
     reasons: Sequence[Reason],
     facts: RunFacts,
     words: Vocabulary = ZAB,
@@ -104,7 +149,7 @@ def summarize(
     Args:
         valid: The verdict.
         results: The result of every promise, by name.
-        unjudged: The promises that the system does not claim, or does not report enough data for.
+        untestable: The faults and the promises that the run could not test.
         reasons: Why the verdict is unknown; not empty if it is.
         facts: The run's faults.
         words: The system's own words.
@@ -119,13 +164,13 @@ def summarize(
     else:
         held = _describe_held(summaries)
         opening = "The claimed promises held" if unclaimed else "Otherwise" if outages else "Valid"
-        head = _summarize_valid(opening, held, [name for name in results if name in unjudged], facts)
+        head = _summarize_valid(opening, held, facts)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [promise.remark(summary) for promise, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts.append(_describe_own(results))
-    parts.append(untested and f"Not tested: {untested}.")
+    parts += [untested and f"Not tested: {untested}.", untestable.sentence]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
@@ -136,7 +181,7 @@ def summarize(
             parts.append(f"Also, {broken}: {first}")
     if outages:
         head = _with_known_limits(head, valid, outages, results, words)
-    details = append_sentences(head, *(part for part in parts if part != longest)).details
+    details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
     return append_sentences(head, *parts)._replace(details=details)
 
 
@@ -189,9 +234,9 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
-def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], facts: RunFacts) -> Summary:
+def _summarize_valid(label: str, held: Sequence[str], facts: RunFacts) -> Summary:
     faults = plural(sum(facts.verified.values()), "verified fault")
-    under = f"under {faults} of {plural(len(facts.verified), 'kind')}{_unjudged(unjudged)}."
+    under = f"under {faults} of {plural(len(facts.verified), 'kind')}."
     text = f"{label}: {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}, {under}"
     if len(held) < 2:
         return _one_part(text)
@@ -255,11 +300,6 @@ def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result]
         return ""
     sentences = " ".join(fault_damage_of(damage, results, words))
     return f"Damage from {describe_causes(damage)}, not held against the system: {sentences}"
-
-
-def _unjudged(unjudged: Sequence[str]) -> str:
-    names = [name for name in unjudged if not (catalog.is_measured(name) or catalog.is_opt_in(name))]
-    return f" (not judged: {', '.join(names)})" if names else ""
 
 
 def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:

@@ -26,7 +26,7 @@ from onethrone.checker.promises import no_crash
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.schema import InvalidValue, RunOp
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 
@@ -61,6 +61,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The overlaps that no lease could have prevented, by time.  Each has an `excuse`.  They break no promise."""
     fault_damage: list[Violation] = []
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
+    untestable: Untestable = Untestable()
+    """The faults and the promises that the run could not test."""
 
     @property
     def election(self) -> ElectionKind:
@@ -156,6 +158,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
                 if not plain[name]:
                     del plain[name]
         damage = [damage._asdict() for damage in self.damage]
+        fields["longest"] = msgspec.to_builtins(self.longest)
         return fields | ({"damage": damage} if damage else {}) | {"reasons": self.reasons, "results": by_name}
 
     def to_json(self) -> str:
@@ -359,7 +362,8 @@ def build_verdict(
     if valid is True and reasons:
         valid = "unknown"
     limits = [] if dispatcher.lease_record is None else dispatcher.lease_record.limits
-    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts, run.words, limits)
+    untestable = Untestable.of(run, results.values())
+    sentences = summary.summarize(valid, results, untestable, reasons, facts, run.words, limits)
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
     sentences = summary.append_sentences(sentences, damage_text, dispatcher.reported_errors.summary())
@@ -383,4 +387,5 @@ def build_verdict(
         words=run.words,
         limits=limits,
         fault_damage=fault_damage,
+        untestable=untestable,
     )

@@ -22,6 +22,7 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
+from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
@@ -95,6 +96,7 @@ class SystemResult(NamedTuple):
     """"valid", "invalid", "unknown", or "expected": it failed, as the plan expects."""
     outcome: str
     """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
+    untestable: Untestable
 
     @property
     def rate(self) -> Rate:
@@ -109,8 +111,13 @@ class SystemResult(NamedTuple):
         if self.word != "valid" or not (most := max(runs.values())):
             return ""
         held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]
-        unchecked = join_with_and([name for name, n in runs.items() if not n])
+        unchecked = join_with_and([name for name, n in runs.items() if not n and name not in self.untestable.promises])
         return f"Held: {join_with_and(held)}." + (f" Not checked: {unchecked}." if unchecked else "")
+
+    @property
+    def facts(self) -> list[str]:
+        """Sentences that hold whatever its verdict: its remarks, its longest times, and what could not be tested."""
+        return [text for text in (self.counts.remarks, self.counts.longest.sentence, self.untestable.sentence) if text]
 
     @property
     def checked_lease(self) -> bool:
@@ -184,7 +191,8 @@ def results(
             word, outcome = "valid", "No promise was broken."
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
-        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome))
+        untestable = totals.untestable.get(target, Untestable()) if backend == HOSTS else Untestable()
+        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable))
     order = [*(failure.target for failure in distinct), *labels]
     return sorted(rows, key=lambda row: (_WORDS.index(row.word), order.index(row.target), row.backend))
 

@@ -34,7 +34,7 @@ from types import FrameType
 import msgspec
 
 from onethrone.harness import HarnessError
-from onethrone.harness.campaign import follow_up, host_shrink, terminal
+from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import BatchDeadlines, abandon
 from onethrone.harness.campaign.host_run import run_folder
@@ -121,12 +121,22 @@ class Controller:
         if not plan.simulator.processes:
             self.workers.append(Worker(SIMULATOR, "follow"))
 
+    def _begin_session(self) -> None:
+        """The journal gets what cannot be tested, since only the system knows that, and a report loads none."""
+        untestable = forecast.untestable(self.plan)
+        self.state.append(
+            "session", pid=os.getpid(), length_s=self._length_s, untestable=msgspec.to_builtins(untestable)
+        )
+        for target, lacking in untestable.items():
+            for line in lacking.reasons:
+                self._log(f"{target}: the campaign cannot test {line}")
+
     def run(self) -> Totals:
         """Run until the time is up. Raises HarnessError if the journal cannot be written."""
         self._started_at = time.monotonic()
         with self._signals_handled():
             try:
-                self.state.append("session", pid=os.getpid(), length_s=self._length_s)
+                self._begin_session()
                 self._recover()
                 while self._poll():
                     time.sleep(POLL_S)

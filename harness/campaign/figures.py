@@ -163,10 +163,7 @@ def by_state(covered: Coverage, words: Vocabulary) -> Matrix:
 
 
 def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
-    """The faults that a storm of these kinds can draw, and that did not happen.
-
-    A kind that never happened may be impossible: only the system knows, and a report loads none.
-    """
+    """The faults that a storm of these kinds can draw, and that did not happen."""
     possible, _, shapes = coverage.reachable(kinds)
     if covered.lease:  # its storm has other targets, and shapes mean less
         possible, shapes = {kind: {} for kind in kinds}, []
@@ -180,7 +177,7 @@ def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> lis
     ]
     lines += [f"partition: {describe_shape(shape)}" for shape in shapes if shape not in covered.partitions]
     if absent := [kind_noun(kind) for kind in possible if kind not in {*covered.faults, *covered.refused}]:
-        lines.append(f"not drawn, or impossible for this system or its hosts: {', '.join(absent)}")
+        lines.append(f"never drawn: {', '.join(absent)}")
     return lines
 
 

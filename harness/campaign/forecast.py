@@ -19,17 +19,18 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.plural import plural
+from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign import rotation
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
-from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.run_schedule import OVERHEAD_S, run_op_value, usable_capabilities
+from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
-from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
+from onethrone.nemesis.faults import KINDS, default_kinds
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -102,15 +103,10 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
     simulated = SIMULATOR in target.on and plan.simulator.processes > 0
     run = plans.any_run(plan, target)
-    unsupported = plans.unsupported_faults(plan, target) | (_impossible(run) if run else {})
     has_lease = registry.is_lease(target.system)
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
-    unjudged = {
-        name: why for name, why in (_unjudged(run) if run else {}).items() if name in catalog.promises_of(election)
-    }
-    usual = default_kinds(Draw.STORES | Draw.CANDIDATES if has_lease else Draw.SERVERS)
-    fault_sets = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
-    wanted = {kind for kinds in fault_sets.values() for kind in kinds}
+    fault_sets, left_out = _fault_sets(plan, target, run)
+    unjudged = run_schedule.untestable(run, system_of(run), ensemble_of(run)).promises if run else {}
     return TargetForecast(
         target.name,
         runs,
@@ -118,8 +114,8 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         first_done_s,
         hosts=[ensemble for ensemble in plan.hosts.ensembles if sizes[ensemble]],
         servers=sorted(set(target.servers) if simulated else set().union(*sizes.values())),
-        fault_sets={name: [kind for kind in kinds if kind not in unsupported] for name, kinds in fault_sets.items()},
-        left_out={kind: why for kind, why in unsupported.items() if kind in wanted},
+        fault_sets=fault_sets,
+        left_out=left_out,
         simulated=simulated,
         judged=[promise for promise in catalog.judged_in(election) if promise not in unjudged],
         unjudged=unjudged,
@@ -127,25 +123,28 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
     )
 
 
-def _impossible(run: Plan) -> dict[str, str]:
-    """The kinds of fault that need something that the system lacks, each with the reason."""
-    system = system_of(run)
-    perfect_hosts = {host: dict.fromkeys(BACKENDS, "") for host in host_names(run)}
-    impossible = {
-        host: {name: why for name, kind in KINDS.items() if (why := kind.why_not(of_host))}
-        for host, of_host in usable_capabilities(perfect_hosts, system).items()
+def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[dict[str, list[str]], dict[str, str]]:
+    """The kinds that remain of each fault set, and those that remain in none, each with the reason."""
+    impossible, usual = {}, default_kinds()
+    if run is not None:
+        system = system_of(run)
+        impossible = dict.fromkeys(plan.hosts.unsupported_faults, plans.HOSTS_CANNOT)
+        impossible |= run_schedule.impossible_kinds(system, run_schedule.perfect_capabilities(host_names(run), system))
+        usual = run_schedule.usual_kinds(system)
+    unsupported = plans.unsupported_faults(plan, target) | impossible
+    wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
+    remaining = {
+        name: [kind for kind in kinds if kind not in (unsupported if plan.fault_sets[name] else impossible)]
+        for name, kinds in wanted.items()
     }
-    return in_every_role(system, impossible)
+    gone = set().union(*wanted.values()).difference(*remaining.values())
+    return remaining, {kind: unsupported[kind] for kind in KINDS if kind in gone}
 
 
-def _unjudged(run: Plan) -> dict[str, str]:
-    value = run_op_value(run, system_of(run), ensemble_of(run))
-    opt_in = [
-        promise for promise in catalog.promises_of(system_of(run).profile().election) if catalog.is_opt_in(promise)
-    ]
-    unjudged = [*value["unjudged"], *(promise for promise in opt_in if promise not in value.get("claimed", ()))]
-    unclaimed = f"{value['system']} does not claim it"
-    return {promise: value["why"].get(promise, unclaimed) for promise in unjudged if not catalog.is_measured(promise)}
+def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
+    """By target, what its runs on hosts cannot test."""
+    targets = (_of_target(plan, target, 0, 0, 0) for target in plan.targets)
+    return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

@@ -26,7 +26,7 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
-from onethrone.harness.runs.run_schedule import Capabilities
+from onethrone.harness.runs.run_schedule import Capabilities, usual_kinds
 from onethrone.harness.series.child import last_line
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.systems import registry
@@ -65,13 +65,15 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
     lacking: dict[str, str] = {}
     for target in (target for target in plan.targets if runs_on(plan, target, ensemble)):
         runs = [run_plan(plan, hosts_of(plan, ensemble), target, name, 0, "") for name in fault_sets_of(plan, target)]
-        ports = tuple(system_of(runs[0]).profile().ports)
+        system = system_of(runs[0])
+        ports = tuple(system.profile().ports)
         if ports not in seen:
             with open_cluster(runs[0], Progress(quiet=True)) as cluster:
                 seen[ports] = cluster.capabilities
         for run in runs:
-            reasons = dict(_lacking(run.nemesis.kinds, seen[ports]))
-            if reasons and len(reasons) == len(set(run.nemesis.kinds)):
+            kinds = run.nemesis.kinds or usual_kinds(system)
+            reasons = dict(_lacking(kinds, seen[ports]))
+            if len(reasons) == len(set(kinds)):
                 raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
             lacking |= reasons
     return lacking

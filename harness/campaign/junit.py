@@ -4,7 +4,7 @@
 
 A broken promise is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose servers
 reported errors. An unknown run or a failure of the harness is an `error`. A run that was aborted or repeated is
-`skipped`. Overlaps that no lease can prevent are a system's `system-out`.
+`skipped`. A system's `system-out` has its longest times, and what could not be tested.
 The first case passes exactly when the campaign is valid.
 """
 
@@ -16,7 +16,7 @@ from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.totals import CanaryStats, RunCounts, Totals, quantity
 from onethrone.harness.campaign.verdict import CampaignVerdict
-from onethrone.harness.report.junit import add_case, add_result, document
+from onethrone.harness.report.junit import add_case, add_result, clean, document
 
 
 def junit(results: CampaignResults) -> bytes:
@@ -47,8 +47,8 @@ def _systems(suites: ET.Element, verdict: CampaignVerdict) -> None:
             add_result(case, "failure", often + system.outcome, _failures(verdict, system.target))
         elif system.word == "unknown" and verdict.doubts:
             add_result(case, "error", system.outcome, "", "unknown")
-        if system.counts.remarks:
-            ET.SubElement(case, "system-out").text = system.counts.remarks
+        if system.facts:
+            ET.SubElement(case, "system-out").text = clean(" ".join(system.facts))
 
 
 def _failures(verdict: CampaignVerdict, target: str) -> str:

@@ -32,7 +32,7 @@ def markdown(results: CampaignResults) -> str:
 
 
 def _row(system: SystemResult) -> str:
-    sentences = filter(None, [system.outcome, system.checked, system.counts.remarks, system.counts.longest.sentence])
+    sentences = filter(None, [system.outcome, system.checked, *system.facts])
     cells = (system.label, system.word, str(system.rate), " ".join(sentences))
     return f"| {' | '.join(map(text, cells))} |"
 

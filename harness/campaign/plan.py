@@ -418,6 +418,9 @@ def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
     return [servers for servers in target.servers if servers <= largest]
 
 
+HOSTS_CANNOT = "the hosts cannot do it"
+
+
 def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
     """The kinds of fault that a target's runs on hosts cannot have, each with the reason."""
     run = any_run(plan, target)
@@ -425,7 +428,7 @@ def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
 
 
 def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
-    reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, "the hosts cannot do it")
+    reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, HOSTS_CANNOT)
     with suppress(UsageError):  # `checks.problems` names it
         system = system_of(run)
         reasons |= checks.in_every_role(

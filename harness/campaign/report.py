@@ -93,6 +93,7 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         if (slow["backend"], slow["target"]) == (system.backend, system.target)
     ]
     targets = tuple(target for target in plan.targets if target.name == system.target)
+    kinds = msgspec.structs.replace(plan, targets=targets).kinds()
     return SystemView(
         system,
         total.system.partition(" ")[2],
@@ -105,7 +106,7 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         slowest[:SLOWEST],
         figures.by_target(covered, words),
         figures.by_state(covered, words),
-        figures.untried(covered, msgspec.structs.replace(plan, targets=targets).kinds(), words),
+        figures.untried(covered, [kind for kind in kinds if kind not in system.untestable.faults], words),
         _longest_runs(results, system),
         failure_details.kept(campaign, system.counts.limited.folder),
     )

@@ -80,6 +80,7 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
         **_counts(system.counts),
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
+        "untestable": msgspec.to_builtins(system.untestable),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
         **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
         **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),

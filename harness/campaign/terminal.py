@@ -62,6 +62,8 @@ def result(results: CampaignResults) -> str:
     lines = [verdict.sentence, "", *_table(verdict.systems)]
     if valid := [system for system in verdict.systems if system.checked]:
         lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
+    if limited := [system for system in verdict.systems if system.untestable.sentence and len(verdict.systems) > 1]:
+        lines += ["", *(f"{system.label}: {system.untestable.sentence}" for system in limited[:SHOWN_MAX])]
     if remarkable := [system for system in verdict.systems if system.counts.remarks]:
         lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
     lines += [f"\n{results.names[target]}: {finding.sentence}" for target, finding in results.known_errors.items()]

@@ -12,6 +12,7 @@ from typing import Any, Literal, NamedTuple, Self
 
 import msgspec
 
+from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
@@ -191,6 +192,7 @@ class _EntryFields(msgspec.Struct):
     why: str = ""
     bytes: Measure = 0
     rss_mb: Measure = 0
+    untestable: dict[str, Untestable] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -210,6 +212,8 @@ class Totals:
         """Target -> the bug that its runs had."""
         self.systems: dict[str, str] = {}
         """Target -> the system of its latest run on hosts, with its version."""
+        self.untestable: dict[str, Untestable] = {}
+        """Target -> what its runs on hosts cannot test."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -245,6 +249,7 @@ class Totals:
         at, kind = float(entry["at"]), entry["what"]
         if kind == "session":
             self.sessions += 1
+            self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
             self.stop_reason = None
             self.started_at = self.started_at or at
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:

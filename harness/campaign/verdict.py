@@ -96,8 +96,9 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
         f"Repeated because of the hosts: {quantity(repeated, 'run')}." if repeated else "",
     )
-    if len(systems) == 1:  # only for the single line: pages list the times of each system
-        summary = append_sentences(summary, systems[0].counts.longest.sentence)._replace(details=summary.details)
+    if len(systems) == 1:  # only for the single line: pages have these for each system
+        sentences = (systems[0].counts.longest.sentence, systems[0].untestable.sentence)
+        summary = append_sentences(summary, *sentences)._replace(details=summary.details)
     return CampaignVerdict(
         valid,
         summary,

@@ -144,6 +144,8 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
         lines += ["", *_set_aside("Consequences of data faults", verdict.fault_damage)]
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
+    if reasons := verdict.untestable.reasons:
+        lines += ["", "Could not be tested:"] + [f"  - {reason}" for reason in reasons]
     if verdict.reported_errors:
         lines += [
             "",

@@ -191,6 +191,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "verdict": headline(verdict),
         "damage": [damage._replace(text=visible(damage.text)) for damage in verdict.damage],
         "unharmed": verdict.unharmed,
+        "untestable": visible(verdict.untestable.sentence),
         "violated": by_damage(rows, verdict),
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),
@@ -355,7 +356,7 @@ def _reported_errors(verdict: Verdict) -> list[Row]:
 
 
 def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
-    notes = [*verdict.reasons, *verdict.notes]
+    notes = [*verdict.reasons, *(f"Could not test {line}" for line in verdict.untestable.reasons), *verdict.notes]
     notes += [note for note in run.reader_notes if note not in notes]
     if not verdict.reasons and not (run.timeline.end and run.timeline.end.complete):
         notes.append("The history is incomplete: the run was killed, or it is still going on.")

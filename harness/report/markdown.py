@@ -109,14 +109,14 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     subject = f"{system}: " if system else ""
     if damage:
         yield f"## {text(subject + damage[0])}"
-        yield text(" ".join([*damage[1:], view["unharmed"], verdict.longest.sentence]))
+        yield text(" ".join([*damage[1:], view["unharmed"]]))
     elif doubts := view["doubts"]:
         yield f"## {text(f'{subject}Unknown: {doubts[0].title}')}"
         yield "\n".join(f"- {text(message)}" for doubt in doubts for message in doubt.messages)
-        yield from filter(None, [text(verdict.longest.sentence)])
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
-        yield from filter(None, [text(verdict.details), text(verdict.longest.sentence)])
+        yield text(verdict.details)
+    yield from map(text, (verdict.longest.sentence, verdict.untestable.sentence))
 
 
 def _story(story: Story) -> Iterator[str]:

@@ -49,6 +49,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
+from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files, signals
@@ -174,6 +175,8 @@ class RunOutcome:
             "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
             "counts": self.verdict.counts,
+            "longest": msgspec.to_builtins(self.verdict.longest),
+            "untestable": msgspec.to_builtins(self.verdict.untestable),
         }
 
 
@@ -313,6 +316,7 @@ class _Run:
         self.progress = progress
         self.names = host_names(plan)
         self.still_broken: list[str] = []
+        self.impossible_faults: dict[str, str] = {}
 
     def execute(self, fixed_schedule: Schedule | None) -> None:
         plan, folder, progress = self.plan, self.folder, self.progress
@@ -330,6 +334,7 @@ class _Run:
                 schedule, capabilities = faults.schedule, faults.capabilities
             else:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
+                self.impossible_faults = run_schedule.impossible_usual_kinds(plan, system, capabilities)
                 faults, capabilities = schedule, _needed_capabilities(capabilities, schedule)
                 if left_out:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
@@ -361,8 +366,11 @@ class _Run:
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
+        value |= {"impossible_faults": self.impossible_faults} if self.impossible_faults else {}
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
+        for line in Untestable.of(run).reasons:
+            self.progress.log(f"this run cannot test {line}")
         monitor = ClusterMonitor(
             recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
         )

@@ -7,7 +7,7 @@ system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,9 +15,12 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
+from onethrone.checker.schema import RunOp
+from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, written_schedule
+from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
@@ -28,7 +31,7 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts
+from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, conflicts, default_kinds
 from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
@@ -145,6 +148,42 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
+
+
+def usual_kinds(system: System) -> list[str]:
+    """The kinds that a schedule for this system is drawn from if none are asked for."""
+    return default_kinds(Draw.STORES | Draw.CANDIDATES if system.profile().lease else Draw.SERVERS)
+
+
+def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:
+    """The kinds of fault that no schedule is drawn with, each with the reason.  `capabilities` are the usable ones."""
+    by_host = {
+        host: {name: why for name, kind in KINDS.items() if (why := kind.why_not(of_host))}
+        | dict(system.server(host).unsupported_faults)
+        for host, of_host in capabilities.items()
+    }
+    of_links = {
+        kind: why for own in by_host.values() for kind, why in own.items() if kind in KINDS and KINDS[kind].shaped
+    }
+    return of_links | in_every_role(system, by_host)  # a link has ends on hosts of both roles
+
+
+def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict[str, str]]:
+    """The usable capabilities of hosts that lack nothing."""
+    return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
+
+
+def impossible_usual_kinds(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
+    """The usual kinds that the plan's schedule cannot have.  A kind that a plan asks for is refused instead."""
+    impossible = {} if plan.nemesis.schedule or plan.nemesis.kinds else impossible_kinds(system, capabilities)
+    return {kind: impossible[kind] for kind in usual_kinds(system) if kind in impossible}
+
+
+def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
+    """What a run of this plan cannot test, even on hosts that lack nothing."""
+    run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
+    run.impossible_faults = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
+    return Untestable.of(run)
 
 
 def choose(

@@ -97,8 +97,10 @@ class Etcd:
             ),
             PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
             PromiseClaim("linearizable-reads"),
-            PromiseClaim("evidence", "reported", why=not_logged),
-            PromiseClaim("leader-history", "reported", why=not_logged),
+            *(
+                PromiseClaim(name, "reported", why=not_logged)
+                for name in ("evidence", "leader-history", "votes", "stored")
+            ),
         )
         version = settings.version or " and ".join(sorted({member.version for member in self._members.values()}))
         sessions = EtcdClients(settings.client_port, serializable=settings.reads == "serializable")

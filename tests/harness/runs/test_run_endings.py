@@ -161,4 +161,4 @@ def test_a_summary_does_not_claim_what_was_not_judged(
     code, out, _ = command(capsys, *RUN, tmp_path)
     assert code == 0
     assert [promise for promise, claim in CLAIMS.items() if claim not in out] == [unjudged]
-    assert f"(not judged: {unjudged})" in out
+    assert unjudged in out.partition("Could not be tested: ")[2].partition(".")[0]
