@@ -154,6 +154,21 @@ class Run:
         """The names of the promises that the run never put to the test.  They neither held nor broke."""
         return [result.name for result in self.verdict.results if result.judged and not result.tested]
 
+    @property
+    def longest_without_leader_s(self) -> float | None:
+        """The longest outage between the first leader and the shutdown; None if there never was a leader."""
+        return self.verdict.longest.leaderless_s
+
+    @property
+    def longest_without_write_s(self) -> float | None:
+        """The longest time without an acknowledged write, in the same span; None if no client wrote."""
+        return self.verdict.longest.without_write_s
+
+    @property
+    def boot_s(self) -> float | None:
+        """The time from the first start until the first leader; None if there never was one."""
+        return self.verdict.longest.boot_s
+
     @cached_property
     def elections(self) -> list[LeaderChange]:
         """Every change of leader, by time.  The first is the election at the start."""

@@ -30,7 +30,7 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, default_kinds
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -153,6 +153,13 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
         yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
 
 
+def _uncommon(target: TargetForecast) -> list[str]:
+    """Its kinds of fault that need something that most hosts lack, such as netem."""
+    usual_host = {name: "" for name, backend in BACKENDS.items() if backend.common}
+    kinds = set().union(*target.fault_sets.values())
+    return [name for name, kind in KINDS.items() if name in kinds and kind.why_not(usual_host)]
+
+
 def refuse_if_too_short(expected: Forecast) -> None:
     """Raise UsageError if a target would get no run on its hosts."""
     late = [target for target in expected.targets if target.hosts and not target.runs]
@@ -187,6 +194,8 @@ def describe(expected: Forecast) -> Iterator[str]:
         for name, kinds in target.fault_sets.items():
             yield f"  fault set {name}: {', '.join(kinds)}"
         yield from (f"  without {line}" for line in _by_reason(target.left_out))
+        if target.hosts and (uncommon := _uncommon(target)):
+            yield f"  only if the hosts can do them, and many cannot: {', '.join(uncommon)}"
         yield f"  judges: {', '.join(target.judged) or 'nothing'}"
         yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
     yield ""

@@ -9,6 +9,8 @@ import { view, xOf } from './view.js';
 
 const HALF = BAR / 2;
 const LABEL = 110;
+/* An outage keeps this much of the row under a leader that no quorum follows, so that it is as long as its label says. */
+const FOOT = BAR / 4;
 
 /* The longest part of a span that no leadership covers.  A leader that is cut off is drawn over an outage. */
 const widestGap = (leaderships, from, until) => {
@@ -20,20 +22,25 @@ const widestGap = (leaderships, from, until) => {
   }
   return widest;
 };
-const drawOutages = (inView, top, extent) => {
+/* Fills the outages in view.  Returns those that are wide enough for a label. */
+const fillOutages = (top, height, extent) => {
   const wide = [];
   ctx.fillStyle = colors.leaderless;
   for (const outage of run.outages) {
-    const x0 = size.gutter + (outage[0] - view.from) * extent;
+    const x0 = Math.max(size.gutter + (outage[0] - view.from) * extent, size.gutter - 2);
     const x1 = size.gutter + (outage[1] - view.from) * extent;
     if (x1 < size.gutter || x0 > size.width || x1 - x0 < 0.5) continue;
-    ctx.fillRect(x0, top, x1 - x0, BAR);
+    ctx.fillRect(x0, top, x1 - x0, height);
     if (x1 - x0 >= 30) wide.push(outage);
   }
-  for (const [a, b] of wide) {
-    const [start, end] = widestGap(inView, Math.max(a, view.from), Math.min(b, view.until)).map(xOf);
-    const texts = [`${run.wording.nobody} for ${duration(b - a)}`, duration(b - a)];
-    drawLabel(texts, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
+  return wide;
+};
+const drawOutages = (inView, top, extent) => {
+  for (const [a, b] of fillOutages(top, BAR, extent)) {
+    const [from, until] = [Math.max(a, view.from), Math.min(b, view.until)];
+    const [start, end] = widestGap(inView, from, until).map(xOf);
+    const length = duration(b - a) + (end - start < xOf(until) - xOf(from) - THIN ? ' in all' : '');
+    drawLabel([`${run.wording.nobody} for ${length}`, length], start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
 };
 
@@ -118,6 +125,7 @@ export const drawLeaderships = (top) => {
     }
   }
   flush();
+  fillOutages(top + BAR - FOOT, FOOT, extent);
   for (const r of inView) {
     if (!r.shared) continue;
     used.add('shared');
