@@ -55,6 +55,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """The promises that cannot make one of its runs fail, each with the reason."""
     stores: int | None = None
     """With a lease, how many of its servers are the store.  The others are candidates."""
+    uncommon: list[str] = []
+    """The kinds of its fault sets that need something that most hosts lack, such as netem."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -120,7 +122,14 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         judged=[promise for promise in catalog.judged_in(election) if promise not in unjudged],
         unjudged=unjudged,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
+        uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],
     )
+
+
+def _uncommon(run: Plan, kinds: set[str]) -> list[str]:
+    system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system)
+    return [kind for kind in run_schedule.impossible_kinds(system, capabilities) if kind in kinds]
 
 
 def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[dict[str, list[str]], dict[str, str]]:
@@ -151,13 +160,6 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
     """Such as "kill, pause: WHY"."""
     for why in dict.fromkeys(reasons.values()):
         yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
-
-
-def _uncommon(target: TargetForecast) -> list[str]:
-    """Its kinds of fault that need something that most hosts lack, such as netem."""
-    usual_host = {name: "" for name, backend in BACKENDS.items() if backend.common}
-    kinds = set().union(*target.fault_sets.values())
-    return [name for name, kind in KINDS.items() if name in kinds and kind.why_not(usual_host)]
 
 
 def refuse_if_too_short(expected: Forecast) -> None:
@@ -194,8 +196,8 @@ def describe(expected: Forecast) -> Iterator[str]:
         for name, kinds in target.fault_sets.items():
             yield f"  fault set {name}: {', '.join(kinds)}"
         yield from (f"  without {line}" for line in _by_reason(target.left_out))
-        if target.hosts and (uncommon := _uncommon(target)):
-            yield f"  only if the hosts can do them, and many cannot: {', '.join(uncommon)}"
+        if target.uncommon:
+            yield f"  only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
         yield f"  judges: {', '.join(target.judged) or 'nothing'}"
         yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
     yield ""
