@@ -52,7 +52,10 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
 
 def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
     verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert verdict.summary == summarize(False, {r.name: r for r in verdict.results}, [], [], RunFacts()).text
+    assert (
+        verdict.summary
+        == summarize(False, {r.name: r for r in verdict.results}, verdict.untestable, [], RunFacts()).text
+    )
     assert verdict.violations[0].message in verdict.summary
     assert "Broken: convergence. At " in verdict.summary
 

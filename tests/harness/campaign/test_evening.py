@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from onethrone.harness.campaign import host_check
 from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.markdown import markdown
 from onethrone.harness.campaign.plan import from_document, load
+from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.state import CampaignState
 from tests.support.outputs import command
 from tests.support.paths import ROOT
@@ -42,7 +47,34 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
         assert words in out
+    assert "and many cannot: delay, reorder, corrupt" in out
+    assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
     assert not list(Path().iterdir())
+
+
+def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the set `all`, which lists no kinds, has those that need netem."""
+    hosts = SimpleNamespace(capabilities={"n1": {"netem": "its kernel has no netem"}})
+    monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(Controller, "_poll", lambda _: False)
+    _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "10m")
+    assert "n1 cannot do delay: its kernel has no netem" in err
+    assert "etcd: the campaign cannot test the promises votes, stored" in err
+    night = Path("results/latest")
+    first_screen = (night / "report.html").read_text().partition("</header>")[0]
+    files = [(night / name).read_text() for name in ("junit.xml", "summary.json")]
+    for output in (out, first_screen, markdown(read_results(night)), *files):
+        assert "Could not be tested: the faults delay, reorder, corrupt and clock; the promises votes" in output
+
+
+@pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
+def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
+    _, out, _ = command(capsys, "run", "--system", "etcd", "--hosts", "lab:3", "--dry-run", *kinds)
+    assert ("The run cannot test the fault clock: " in out) is is_named
+    assert "The run cannot test the promises votes, stored" in out
 
 
 def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Capture) -> None:

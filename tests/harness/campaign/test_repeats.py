@@ -63,6 +63,14 @@ def first_run(state: CampaignState) -> Job:
     return state.next_run("hosts", "lab:3").job
 
 
+@pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (BROKEN, True)], ids=["", "broken"])
+def test_an_aborted_run_adds_to_no_sum_unless_it_broke_a_promise(state: CampaignState, text: str, counts: bool) -> None:
+    judged(state, first_run(state), text, "aborted")
+    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("hosts", "plain").coverage
+    figures = (total.longest.leaderless_s, total.longest.boot_s, total.seconds, covered.verified(), covered.epochs)
+    assert list(map(bool, figures)) == [counts] * len(figures)
+
+
 @pytest.mark.parametrize(
     ("text", "how", "printed", "repeats"),
     [

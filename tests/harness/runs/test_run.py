@@ -219,6 +219,9 @@ def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_
         assert on_host(lab, host, "ls /var/lib/onethrone").split() == []
     folder = latest_run(tmp_path / "results")
     assert json.loads((folder / "results.json").read_text())["valid"] == "unknown"
+    ops = list(read(folder))
+    shutdown = next(op for op in ops if op.f == "phase" and op.value["phase"] == "end")
+    assert max(op.time for op in ops if op.f == "stopped") > shutdown.time
     assert (folder / "report.html").stat().st_size > 0
     assert not (tmp_path / "results" / "current").is_symlink()
 

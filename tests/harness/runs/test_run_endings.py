@@ -150,6 +150,22 @@ def test_no_output_gives_a_verdict_if_nothing_ran(
     assert {file.name for file in tmp_path.rglob("*") if file.is_file()} <= {"plan.toml", "controller.log"}
 
 
+@pytest.mark.parametrize("changes", [[], [two_leaders], [ended(complete=False)]], ids=["valid", "invalid", "unknown"])
+def test_every_output_of_a_run_gives_the_same_outage_and_what_could_not_be_tested(
+    changes: list[Change], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    forge(monkeypatch, [stated(impossible_faults={"delay": "no netem"}), *changes])
+    junit, summary, run = tmp_path / "junit.xml", tmp_path / "summary.md", tmp_path / "latest"
+    _, out, _ = command(capsys, *RUN, tmp_path, "--junit", junit, "--summary", summary)
+    printed = [command(capsys, *words)[1] for words in (("check", run), ("report", run, "--to", "md"))]
+    for output in (out, *printed, junit.read_text(), summary.read_text()):
+        assert "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms." in output
+        assert "Could not be tested: the fault delay; the promises " in output
+    first_screen = (run / "report.html").read_text().partition('<section id="timeline"')[0]
+    for words in (">630 ms</a></dd>", ">610 ms</a></dd>", "The boot took 450 ms", "be tested: the fault delay;"):
+        assert words in first_screen
+
+
 CLAIMS = {"unique-leader": "one leader each", "convergence": "within the bound", "durability": "was lost"}
 
 
