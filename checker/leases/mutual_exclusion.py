@@ -129,7 +129,7 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
         suspects = [(overlap, judgment) for overlap, judgment in suspects if not overlap.may_be_turns]
     for overlap, judgment in suspects:
         violation = _describe(overlap, judgment, findings)
-        if overlap.may_be_turns and not (lease.probed or judgment.excuse or _is_cut_off(record, overlap)):
+        if overlap.may_be_turns and not (lease.probed or judgment.excuse or _was_disrupted(record, overlap)):
             violation.message += " (if they only take turns, print LEAD before each turn)"
         if lease.strict:
             findings.accuse(violation)
@@ -152,9 +152,10 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
     return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
 
 
-def _is_cut_off(record: LeaseRecord, overlap: Overlap) -> bool:
-    """Whether one of the two could not reach the store when the overlap began, and so was not taking turns."""
-    return any(cut <= overlap.since < healed for host in overlap.hosts for cut, healed in record.spans("cut-off", host))
+def _was_disrupted(record: LeaseRecord, overlap: Overlap) -> bool:
+    """Whether one of the two was cut off or down since the older began.  That is a likelier cause than turns."""
+    spans = (span for host in overlap.hosts for effect in ("cut-off", "down") for span in record.spans(effect, host))
+    return any(since <= overlap.since and until >= overlap.older.begun for since, until in spans)
 
 
 def _doubt_about_turns(record: LeaseRecord, suspects: Sequence[tuple[Overlap, Judgment]]) -> Reason | None:

@@ -202,7 +202,7 @@ class PhaseStart(NamedTuple):
 
 
 class Note(NamedTuple):
-    """What a test wrote into the history."""
+    """What a test or a candidate wrote into the history."""
 
     time: int
     text: str
@@ -239,6 +239,8 @@ class Timeline:
         self.phases: list[PhaseStart] = []
         self.notes: list[Note] = []
         """The first `NOTES_MAX`."""
+        self.candidate_errors: dict[str, list[Note]] = {}
+        """By candidate, the lines of the first `NOTES_MAX` errors that it reported."""
         self.now = 0
         """The latest time of any op."""
         self.end: End | None = None
@@ -393,6 +395,10 @@ class Timeline:
             self._logged_versions |= {_version(fields)} - {""}
         if op.f in _CANDIDATE_OPS and host in self.candidates and (acted := self._feed_candidate(host, op, fields)):
             return acted
+        if op.f == "complaint" and host in self.candidates:
+            errors = self.candidate_errors.setdefault(host, [])
+            if len(errors) < NOTES_MAX:
+                errors.append(Note(op.time, str(fields.get("line") or fields.get("signature")), op.index))
         if op.f == "recovered" and host in self.candidates:
             self.lease_leaderships.resume(host, op.time)
         transition = transition_of(op)

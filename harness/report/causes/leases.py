@@ -9,17 +9,22 @@
 `changes.takeovers` finds the fault that cost a holder its lease.  If none did, the lease may have been granted
 twice.  The suspects are then the faults that outlasted a lease while one of the two waited for it, since its place in
 the queue may have expired, and the faults that may have cost the store its data.
+
+Two causes lie in the candidate itself, and come before any such guess.  A process that it started may outlive it and go
+on acting.  And an exception may end its renewals but not its work, or its work but not its renewals.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import zip_longest
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, fault_clause, subjects
+from onethrone.harness.common.timeline import InjectedFault, Note, Timeline
+from onethrone.harness.common.transitions import Transition
+from onethrone.harness.report.causes.lines import QUOTE_MAX, Diagnosis, StoryLine, fault_clause, subjects
 from onethrone.harness.report.causes.record import SLACK_NS, Group
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.takeovers import (
@@ -31,8 +36,9 @@ from onethrone.harness.report.changes.takeovers import (
     began_together,
     overlapping,
 )
+from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import fault_name
-from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.formatting import duration, truncate
 from onethrone.nemesis.formatting import join_names
 
 _EXCUSED: dict[str, tuple[Effect, ...]] = {
@@ -52,6 +58,8 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | 
     if len(leaderships) != 2:
         return None
     old, new = leaderships
+    if orphan := _orphan(timeline, violation, old, new) or _orphan(timeline, violation, new, old):
+        return orphan
     # An old holder that goes on overlaps with every later one, but lost its lease to the first.
     later = (
         leadership
@@ -63,20 +71,26 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | 
     last_old, last_new = (_last_in(timeline, violation, leadership) for leadership in leaderships)
     end, ending = min(last_old.until, last_new.until), _ending_line(timeline, last_old, last_new)
     both = f"{join_names(sorted([old.host, new.host]))} both acted for {_length(violation)}"
-    is_unclear = first is new and (blame.disruption is None or blame.inferred)
+    is_guess = blame.disruption is None or blame.inferred
+    error = _error(timeline, old, max(old.since, first.since - 2 * disruptions.lease_ns), first.since)
+    is_unclear = first is new and is_guess and error is None
     if is_unclear and (twice := _granted_twice(timeline, disruptions, old, new, blame)):
         lines = [*twice.lines[:3], ending, *twice.lines[3:]]
         why = f"{both}, as if each had got the lease{twice.why}"
         return twice._replace(why=why, lines=lines, moment=(twice.moment[0], end))
     disruption = blame.disruption
-    if disruption is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
+    if disruption is None and error is None and timeline.lease_leaderships.of(new.host)[0].since < old.since:
         why = f"{new.host} had led before, and acted again while {old.host} led"  # so either may be the stale one
         lines = [_first_act_line(old), _first_act_line(new, f"; {old.host} still acts")]
         return Diagnosis(why, lines, (new.since, end), servers=[old.host, new.host])
+    if error and is_guess:
+        blame = _before(blame, error)
+        disruption = blame.disruption
     is_acting = any(span.since <= first.since <= span.until for span in old.spans)
     lines = [
         _takeover_line(old, first, disruption, f"; {old.host} still acts" if is_acting else ""),
         ending,
+        _error_line(old.host, error),
         disruption_line(timeline, disruption, blame.inferred),
         None if first is new else _first_act_line(new, f"; {old.host} has not stopped"),
         disruption_line(timeline, blame.earlier, inferred=True),
@@ -84,9 +98,46 @@ def overlap(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | 
         _first_act_line(old),
     ]
     why = f"{_lost(timeline, old, blame)}, and {_went_on(timeline, old, new, violation)}"
+    if error and is_guess:
+        raised = _raised(timeline, old.host, error, blame)
+        why = f"{raised}. That probably ended its renewals, but it {_went_on(timeline, old, new, violation)}"
     if not timeline.voters:  # nothing says which of the two is the rightful leader
         why = both + _when(timeline, "", blame)
     return Diagnosis(why, lines, (disruption.since if disruption else first.since, end), servers=[old.host, new.host])
+
+
+def _orphan(timeline: Timeline, overlap: Violation, stale: LeaseLeadership, rival: LeaseLeadership) -> Diagnosis | None:
+    """The story of an overlap in which `stale` is a process that outlived its candidate; None if it is not."""
+    host, state = stale.host, _exit_outlived(timeline, stale, overlap.since or 0)
+    if state is None or (timeline.lease and timeline.lease.probed):
+        return None
+    faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.takes_down)
+    fault = next((fault for fault in faults if fault.took_effect <= state.time <= timeline.until(fault)), None)
+    lines = [
+        _fault_line(fault, host) if fault else StoryLine(state.time, f"{host} exits", state.op, host),
+        StoryLine(state.time + SLACK_NS, f"{host} still acts, although its process is gone", host=host),
+        _first_act_line(rival),
+        _ending_line(timeline, _last_in(timeline, overlap, stale), _last_in(timeline, overlap, rival)),
+    ]
+    ended = "exited" if fault is None else "was stopped" if is_graceful(fault) else "was killed"
+    why = f"{host} {ended}, but a process that it had started went on, and acted beside {rival.host}"
+    moment = (state.time, overlap.until or state.time)
+    return Diagnosis(f"{why} for {_length(overlap)}", lines, moment, servers=[host, rival.host])
+
+
+def _exit_outlived(timeline: Timeline, stale: LeaseLeadership, before: int) -> Transition | None:
+    """The last end of a candidate's process that its acts outlasted, if they have gone on until `stale`."""
+    host = stale.host
+    for part in reversed([one for one in timeline.lease_leaderships.of(host) if one.since <= stale.since]):
+        states = timeline.between(host, 0, part.until)
+        for state, restart in reversed(list(zip_longest(states, states[1:]))):
+            until = timeline.now if restart is None else restart.time
+            acts_on = any(span.since < until and span.until > state.time + SLACK_NS for span in part.spans)
+            if state.role == "down" and state.time < before and until > state.time + 2 * SLACK_NS and acts_on:
+                return state if part.token == stale.token else None
+        if not timeline.between(host, part.since - 2 * SILENCE_NS, part.since):  # else a restart only divided them
+            break
+    return None
 
 
 def _last_in(timeline: Timeline, overlap: Violation, first: LeaseLeadership) -> LeaseLeadership:
@@ -133,13 +184,22 @@ def no_takeover(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     waiters = violation.servers or timeline.candidates
     healed = [other for host in waiters for other in disruptions.of(host, span.until, since) if other.is_hard]
     last_healed = max((o for o in healed if o.until <= since + SLACK_NS), key=lambda o: o.until, default=None)
+    error = _error(timeline, old, max(old.since, span.until - SLACK_NS), span.until + disruptions.lease_ns)
+    lives_on = not any(state.role == "down" for state in timeline.between(old.host, span.until - SLACK_NS, since))
+    if error and lives_on:
+        blame, last_healed = _before(blame, error), None
     lines += [
+        _error_line(old.host, error),
         disruption_line(timeline, blame.disruption, blame.inferred),
         _end_line(last_healed, until),
         StoryLine(span.until, f"{old.host} acts for the last time", span.last_op, old.host),
         StoryLine(blame.exit.time, f"{old.host} exits", blame.exit.op, old.host) if blame.exit else None,
     ]
     why = f"{old.host} stopped acting{_when(timeline, old.host, blame)}, and nobody took over in time, although {could}"
+    if lives_on and error:
+        why = f"{_raised(timeline, old.host, error, blame)}, and stopped acting. Nobody took over in time"
+    if lives_on and (error or blame.disruption is None or blame.inferred):
+        why += f". {old.host}'s process went on, so it may have kept the lease"
     return Diagnosis(why, lines, (min(span.until, since), until))
 
 
@@ -296,6 +356,26 @@ def _when(timeline: Timeline, holder: str, blame: Blame) -> str:
         return " when it exited" if blame.exit else ""
     state = _state(timeline, blame.disruption, holder, "it")
     return f", probably because {state}" if blame.inferred else f" when {state}"
+
+
+def _error(timeline: Timeline, leadership: LeaseLeadership, since: int, until: int) -> Note | None:
+    """The first error that a holder reported in this time."""
+    errors = timeline.candidate_errors.get(leadership.host, [])
+    return next((error for error in errors if since <= error.time <= until), None)
+
+
+def _before(blame: Blame, error: Note) -> Blame:
+    """A fault that began after an error has not caused it."""
+    return blame if blame.disruption and blame.disruption.since <= error.time else Blame(exit=blame.exit)
+
+
+def _raised(timeline: Timeline, host: str, error: Note, blame: Blame) -> str:
+    when = f" after {_state(timeline, blame.disruption, host, 'it')}" if blame.disruption else ""
+    return f'{host} reported "{truncate(error.text, QUOTE_MAX)}"{when}'
+
+
+def _error_line(host: str, error: Note | None) -> StoryLine | None:
+    return error and StoryLine(error.time, f'{host} reports "{truncate(error.text, QUOTE_MAX)}"', error.op, host)
 
 
 def _lost(timeline: Timeline, leadership: LeaseLeadership, blame: Blame) -> str:

@@ -17,7 +17,8 @@ act and before the takeover, the first of these rules that fits chooses:
     likelier than a later one.
 4.  It only made things harder, as packet loss, a clock fault, or the loss of one of three stores does.
 
-The last two are inferences.  All times are nanoseconds of the run.
+The last two are inferences.  No fault is blamed if the holder had exited before it began.
+All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
@@ -200,8 +201,9 @@ class Disruptions:
         disruptions = [disruption for disruption in disruptions if disruption.effect in effects] or disruptions
         blamed = max(disruptions, key=lambda disruption: self._likelihood(disruption, time), default=None)
         is_sure = blamed is not None and (blamed.effect in ("down", *effects) or self.is_long(blamed, time))
-        if blamed is None or (not blamed.is_hard and not is_sure and self._exit(leadership, time)):
-            return Blame(exit=self._exit(leadership, time))
+        end = self._exit(leadership, time)
+        if blamed is None or (end and (end.time < blamed.since - SLACK_NS or not (blamed.is_hard or is_sure))):
+            return Blame(exit=end)
         return Blame(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, disruptions))
 
     def _horizon(self, last_act: int, time: int, rival: str | None) -> int:

@@ -2,7 +2,7 @@
 
 The model.  The host matches, dates and folds (`acts_on_host`), so a candidate that acts 100 times a second costs the
 controller nothing, and its log stays small.  Hosts have no RE2, so `for_host` translates a pattern for Python's `re`.
-Only `error` is matched here.
+Only `error` is matched here, and exceptions are found without it: one may end the work or the renewals, and not both.
 
 >>> for_host(r"term (?<token>[[:digit:]]+) of \\Qa.b\\E\\z")
 'term (?P<token>[0-9]+) of a\\\\.b\\\\Z'
@@ -37,6 +37,10 @@ WHOLE_LINES = (
 )
 NOT_RUN = (126, 127)
 """The exit codes of a shell that cannot run a command."""
+
+_TRACEBACK = "Traceback (most recent call last):"
+_UNCAUGHT = re.compile(r"""panic: .|Exception in thread ".*" .|thread '.*' panicked """)
+"""How Go, Java and Rust begin to report an exception.  Python names it after its traceback."""
 
 _POSIX_CLASSES = {
     "alnum": "0-9A-Za-z",
@@ -138,13 +142,14 @@ class CandidateLogParser:
         self._patterns = patterns.PatternSet("patterns", {"error": errors})
         self._probed = probed
         self._errors = ErrorLimiter()
+        self._in_traceback = False
         self._process_ns: int | None = None
         """When the process started that prints now.  None after its exit."""
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         if not line.startswith(PREFIX):
-            if self._patterns and (error := self._patterns.match_line(plain(line)).get("error")):
-                yield from self._errors.report(WHEN_READ, signature_of(error["message"]), plain(line))
+            if message := self._error_in(plain(line)):
+                yield from self._errors.report(WHEN_READ, signature_of(message), plain(line))
             return
         try:
             record = msgspec.json.decode(line[len(PREFIX) :], type=_Record)
@@ -162,6 +167,14 @@ class CandidateLogParser:
             self._process_ns = None
         else:
             yield from self._problems(record)
+
+    def _error_in(self, text: str) -> str:
+        """The message of the error in a line of the candidate's own; "" if it has none."""
+        ends_traceback = self._in_traceback and text[:1].strip() != "" and text != _TRACEBACK
+        self._in_traceback = text == _TRACEBACK or (self._in_traceback and not ends_traceback)
+        if self._patterns and (error := self._patterns.match_line(text).get("error")):
+            return str(error["message"])
+        return text if ends_traceback or _UNCAUGHT.match(text, 0, LINE_MAX) else ""
 
     def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> CandidateReport:
         fields: dict[str, int] = {} if f == "lead" else {"window_ns": max(0, record.until_ns - record.since_ns)}

@@ -37,6 +37,10 @@ def opening(script: Script, folder: Path) -> Story:
     return story
 
 
+def raises(script: Script, at_s: float) -> Script:
+    return script.add(at_s, "n2", "complaint", {"signature": "KeyError: N", "line": "KeyError: 7"})
+
+
 def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
     """n2 acts until 20 s, and again from `again_s`."""
     return Script(**terms).acts("n2", 3, 20, token).acts("n2", again_s, 60, token)  # type: ignore[arg-type]
@@ -130,6 +134,12 @@ def test_the_fault_that_cost_the_lease(
     assert (change.cause, change.fault, change.inferred) == (cause, fault, inferred)
 
 
+def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 20).add(20.1, "n2", "stopped", {"how": "exit", "code": 1})
+    [change] = takeovers_of(timeline_of(script.cut("n2", 20.5, 50).acts("n3", 30), tmp_path))
+    assert (change.cause, change.fault) == ("crashed", None)
+
+
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:
     assert [line.strip() for line in str(opening(scripts.overlap(), tmp_path)).splitlines()] == [
         "n2 lost its lease when it was cut off from the store, and still acted 24.80 s after n3 had taken over.",
@@ -175,6 +185,27 @@ def stale_for_good() -> Script:
         (
             Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
             "n3 got token 1, which is lower than n2's earlier 7. The kill of n1 may have cost the store its data",
+            ["f1"],
+        ),
+        (
+            raises(Script().acts("n2", 3, 20).cut("n2", 20.5, 22).acts("n3", 70), 20.1),
+            'n2 reported "KeyError: 7", and stopped acting. Nobody took over in time. n2\'s process went on',
+            [],
+        ),
+        (
+            raises(Script().acts("n2", 3).cut("n2", 20, 21, "refuse").acts("n3", 30), 20.1),
+            '"KeyError: 7" after it was refused by the store. That probably ended its renewals, but it still acted',
+            ["f1"],
+        ),
+        (
+            raises(Script().acts("n2", 3).cut("n3", 5, 17).acts("n3", 30), 20),
+            'n2 reported "KeyError: 7". That probably ended its renewals',
+            [],
+        ),
+        (raises(scripts.overlap(), 25), "n2 lost its lease when it was cut off", ["f1"]),
+        (
+            Script().acts("n2", 3, 20).kill("n2", 20.1, 25).acts("n2", 20.2, 25).acts("n2", 25.2).acts("n3", 30),
+            "n2 was killed, but a process that it had started went on, and acted beside n3",
             ["f1"],
         ),
         (

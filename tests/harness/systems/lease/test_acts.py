@@ -248,6 +248,14 @@ def test_the_parser_tells_a_process_from_what_it_left_behind() -> None:
     assert (type(error), type(damaged)) == (ReportedError, UnreadableLine)
 
 
+def test_exceptions_are_errors_without_a_pattern() -> None:
+    python = ["Exception in thread Thread-1 (work):", "Traceback (most recent call last):", '  File "a.py", line 1']
+    errors = ["KeyError: 7", "panic: nil map", 'Exception in thread "main" java.io.IOException']
+    parser = acts.CandidateLogParser()
+    reports = [report for line in (*python, *errors, "KeyError: 8", "no panic: ok") for report in parser.parse(line)]
+    assert [report.line for report in reports if isinstance(report, ReportedError)] == errors
+
+
 def test_a_line_that_is_read_late_is_dated_before_the_stop_of_its_own_process() -> None:
     order = ReportOrder()
     order.on_stop(2 * SECOND)
