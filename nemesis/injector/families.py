@@ -100,6 +100,11 @@ class Family:
         members = [line[0] for line in sorted(lines, key=len) if helpers or not self._is_spared(line)]
         return [process for process in members if process.identity not in self._guardians]
 
+    def daemons(self) -> list[int]:
+        """The processes that faults spare although they are no helpers: those of a candidate in other sessions."""
+        spared = {process.pid for process in self.members(helpers=True)} - {process.pid for process in self.members()}
+        return sorted(pid for pid in spared if linux.identity(pid) and not _is_marked(pid))
+
     def _is_spared(self, ancestry: list[linux.Process]) -> bool:
         for process in ancestry:
             if process.identity == self.first:

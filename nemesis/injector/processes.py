@@ -137,7 +137,13 @@ class ServerProcess:
             if time.monotonic() > until:
                 raise Refused(SURVIVED % (self.pids() or [proc.pid])[0])
             yield 0.001
-        return {"pid": proc.pid, "gone": True, "code": self._last_code, "killed_after_stop": escalated}
+        return {
+            "pid": proc.pid,
+            "gone": True,
+            "code": self._last_code,
+            "killed_after_stop": escalated,
+            **self._spared(),
+        }
 
     def pause(self) -> Operation:
         """SIGSTOP; returns when every thread is stopped."""
@@ -145,7 +151,7 @@ class ServerProcess:
         if proc is None:
             return {"pid": None, "down": True}
         yield from self._stop_threads(proc)
-        return {"pid": proc.pid, "states": self._states()}
+        return {"pid": proc.pid, "states": self._states(), **self._spared()}
 
     def resume(self) -> Operation:
         """SIGCONT if no fault pauses it any more; returns when no thread is stopped."""
@@ -276,6 +282,11 @@ class ServerProcess:
     def pids(self) -> list[int]:
         """Every process of the server."""
         return [process.pid for process in self.family.members()]
+
+    def _spared(self) -> dict[str, list[int]]:
+        """For the evidence of a fault: the daemons that a candidate has left running."""
+        daemons = self.family.daemons() if self._terminal is not None else []
+        return {"daemons": daemons} if daemons else {}
 
     def _states(self) -> list[str]:
         return sorted({state for pid in self.pids() for state in linux.thread_states(pid).values()})

@@ -474,6 +474,9 @@ class OnServers(Kind):
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         return f"{join_names(hosts)} {(self.start_verbs if begins else self.stop_verbs)[len(hosts) > 1]}"
 
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return "its daemon, in a session of its own, goes on" if "daemons" in evidence else ""
+
 
 class OnLinks(Kind):
     """A kind that acts on the links of a grudge: a host drops or loses what *comes to* it.

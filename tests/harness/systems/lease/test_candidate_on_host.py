@@ -156,7 +156,7 @@ def test_a_kill_loses_no_line_and_takes_the_session_but_not_a_daemon(hosts: Ense
     wait_for(lambda: len(run.pids("^sleep 471[12]")) == 2, "its child and its daemon")
     (reader,), (child,) = run.pids("commands.json rea[d]"), run.pids("^sleep 4712")
     hosts.sh("n1", f"kill -STOP {reader}; echo LEAD 9 > /proc/{child}/fd/1")
-    hosts.ask("n1", "kill", fault="f1")
+    assert hosts.ask("n1", "kill", fault="f1")["daemons"] == [int(pid) for pid in run.pids("^sleep 4711")]
     hosts.sh("n1", f"kill -CONT {reader}")
     wait_for(lambda: any("exited" in line for line in run.lines), "the reader has caught up")
     assert [lead.fields for lead in run.ops("lead")] == [{"token": 9}]

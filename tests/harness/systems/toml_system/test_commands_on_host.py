@@ -16,6 +16,8 @@ from onethrone.harness.systems.toml_system import clients_on_host, commands_on_h
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.families import Family
 from tests.harness.systems.toml_system.on_host import USER, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
@@ -65,6 +67,20 @@ def test_log_files_that_cannot_be_read_are_named(python: str) -> None:
             "logs of log_files is a folder",
             "nowhere/x of log_files does not exist",
         ]
+
+
+def test_the_family_of_a_server_has_its_daemon_but_not_our_polls() -> None:
+    with running(sys.executable, f"{DAEMON}; exec sleep 1000", poll="exec sleep 4") as server:
+        family = Family(linux.identity(server.process.pid))
+
+        def commands(helpers: bool) -> set[str]:
+            pids = ",".join(str(process.pid) for process in family.members(helpers))
+            return set(subprocess.check_output(["ps", "-o", "args=", "-p", pids], text=True, timeout=60).splitlines())
+
+        server.wait(lambda: {"sleep 1000", "sleep 1", "sleep 4"} <= commands(helpers=True))
+        server.wait(lambda: "sleep 1" in commands(helpers=False))
+        assert "sleep 4" not in commands(helpers=False)
+        family.destroy()
 
 
 def test_a_signal_to_the_group_ends_the_server_in_its_own_way(python: str) -> None:
