@@ -23,8 +23,7 @@ history brackets its start and its end, and each promise uses the bracket that c
     nothing new to report.
 *   An unknown effect may do anything: while one is possible, no server is healthy.
 *   A sure effect is *verified* if the `ok` of its fault's start had evidence.  Only verified effects explain an outage.
-*   Effects that are too small to disturb an election (`checker.fault_sizes`) are neither possible nor sure.  A run with
-    a lease keeps those on clocks, since its promises ask how much time a clock has gained.
+*   Effects that are too small to disturb an election (`checker.fault_sizes`) are neither possible nor sure.
 
 Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
