@@ -250,6 +250,7 @@ def _is_table(hint: Any) -> bool:
 
 def _array_element(hint: Any, value: Any) -> type[msgspec.Struct] | None:
     """The type of the elements, if both the hint and the value are an array of tables."""
+    hint = without_none(hint)
     element = next(iter(get_args(hint)), None)
     is_array = isinstance(value, list) and all(isinstance(item, dict) for item in value)
     return element if is_array and get_origin(hint) is tuple and _is_table(element) else None

@@ -69,6 +69,13 @@ def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_agai
     assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
 
 
+def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
+    limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
+    result = verdict(CANARY, PASSED, limited, over())
+    assert result.sentence.startswith("Valid, but for known limits in 1 run: ")
+    assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
+
+
 def test_a_batch_that_was_started_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
     batch = msgspec.structs.replace(make_job(7), kind="simulate")
     planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]

@@ -133,6 +133,15 @@ def test_a_simulated_run_may_draw_kinds_that_spoil_each_other_on_hosts() -> None
     assert checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=NemesisPlan(kinds=kinds))) == []
 
 
+def test_a_known_limit_that_could_never_match_is_refused(tmp_path: Path) -> None:
+    limits = "known_limits = [{kind = 'partiton', role = 'leader'}, {kind = 'clock', shape = 'deaf'}]"
+    assert list(map(str, checks.problems(load(write(tmp_path, f"{limits}\n[hosts]\nmake = 'lab:3'"))))) == [
+        "[known_limits 1] kind: there is no kind of fault 'partiton' (did you mean partition?)",
+        "[known_limits 2] shape: clock has no shape; leave it out",
+        '[known_limits 2] role: is missing: "leader" or "follower", whichever the fault hits',
+    ]
+
+
 def test_a_plan_that_is_not_there_is_a_clear_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="there is no such plan"):
         load(tmp_path / "nowhere.toml")
