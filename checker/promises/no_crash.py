@@ -96,7 +96,7 @@ class ExitRecord:
         self._kinds_until: dict[str, int] = {}
         """The time, in ns, of the last step of each kind of fault, other than one that failed."""
         self._last_stops: dict[str, Op] = {}
-        """The first `stopped` of each server since its last `started`."""
+        """The first `stopped` of each server since its last start."""
         self._end_at = FOREVER
         """The time, in ns, at which the phase `end` began."""
         self._marks_shutdown = False
@@ -129,12 +129,14 @@ class ExitRecord:
     def _note_faults(self, op: Op) -> None:
         cluster = self.cluster
         effects, possible = cluster.effects, cluster.fault_state.possible
-        disks = effects.of_kind("disk", possible)
-        hit = possible & effects.downs | disks | effects.of_kind("data", possible)
+        disks = possible >> effects.first["disk"] & effects.downs
+        hit = (possible | possible >> effects.first["data"]) & effects.downs | disks
         if not hit | self._hit:
             return
         for host in effects.hosts_in(self._hit & ~hit):
             self._hit_until[host] = cluster.now  # a `started` may be sorted behind ops of a later time
+            if cluster.running[host]:  # the fault has restarted it, whether or not it reports that
+                self._last_stops.pop(host, None)
         for host in effects.hosts_in(self._bad_disks & ~disks):
             # A server that kept its role has nothing to rejoin, but may still act on an error that it has seen.
             kept_role = any(_has_rejoined(group.states[host]) for group in self._groups())
@@ -197,7 +199,7 @@ class ExitRecord:
 
     def _may_be_shutdown(self, one: Exit, is_complete: bool, facts: RunFacts) -> bool:
         stopped: Stopped = one.op.value
-        if stopped.is_graceful and (not is_complete or _host(one) in facts.gaps):
+        if stopped.is_graceful and (not is_complete or self._end_at == FOREVER or _host(one) in facts.gaps):
             return True
         if one.op.latest < self._end_at:
             return False

@@ -226,7 +226,7 @@ class PathRunner:
     def _die(self, real: _RealServer) -> None:
         fault = Fault(f"f{len(self.faults) + 1}", "kill", self._since_begin(), targets="follower")
         real.server = None
-        self._report(real, "stopped", {"how": "signal", "code": 9, "pid": 100 + real.starts})
+        self._report(real, "stopped", {"how": "signal", "code": 9, "asked": "kill", "pid": 100 + real.starts})
         epochs = real.disk.epochs
         stored = {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]}
         self._report(real, "stored", stored)

@@ -160,6 +160,15 @@ def test_a_later_kill_hides_no_crash_unless_it_may_have_come_first(
     assert answer(judged(story, tmp_path)) == expected
 
 
+def test_an_exit_after_a_restart_that_was_not_reported_is_a_new_one(tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=5, end=7)
+    exits(story, SIGKILL, 5.01)
+    story.follow("n1", "n3", 1, at=7.5)
+    exits(story, PANIC, 10)
+    assert answer(judged(story, tmp_path)) == "crash"
+
+
 def test_a_kill_that_failed_explains_no_later_exit(tmp_path: Path) -> None:
     story = led()
     for outcome, at in (("invoke", 5), ("fail", 5.1)):

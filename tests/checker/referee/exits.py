@@ -31,7 +31,8 @@ class Server:
         """By the place of the first, the reports of each exit."""
         first: int | None = None
         for n, op in enumerate(run.sorted):
-            if (op["process"], op["f"]) == (host, "started"):
+            restarted = n > 0 and self.hit[n - 1] and not self.hit[n] and run.snapshots[n].runs[host]
+            if restarted or (op["process"], op["f"]) == (host, "started"):
                 first = None
             elif (op["process"], op["f"]) == (host, "stopped"):
                 pids = {fields_of(each).get("pid") for each in (op, run.sorted[first or n])}
@@ -100,7 +101,7 @@ class Server:
         run, op = self.run, self.run.sorted[n]
         ends = [other["time"] for other in run.sorted if other["f"] == "phase" and other["value"]["phase"] == "end"]
         is_graceful, at_end = ending(op) in GRACEFUL, any(time <= latest(op) for time in ends)
-        if is_graceful and (not is_complete(run) or self.host in run.silent_hosts()):
+        if is_graceful and (not is_complete(run) or not ends or self.host in run.silent_hosts()):
             return True
         if is_graceful and any(fields_of(report).get("asked") for report in self.exits[n]):
             return True
