@@ -59,6 +59,8 @@ MAJORITY, EVERYONE = 2.0, 1.5
 """The least lengths of the recovery phases, in leases."""
 SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 33, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
+STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
+"""What the faults of the store's leader add to the default: in leases, and in seconds for the store's elections."""
 TEMPLATE_DETECT_S = 1.5
 """The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
 
@@ -97,7 +99,8 @@ class _Step(NamedTuple):
 
 def default_s(lease_s: float, stores: int = 1) -> float:
     """The time limit in which the basic scenarios fit.  A store of several servers has two more scenarios."""
-    return float(math.ceil((DEFAULT + (8 if stores > 1 else 0)) * lease_s + DEFAULT_EXTRA_S))
+    leases, extra_s = (STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S) if stores > 1 else (0, 0.0)
+    return float(math.ceil((DEFAULT + leases) * lease_s + DEFAULT_EXTRA_S + extra_s))
 
 
 def cut_shape(limits: Limits) -> str:

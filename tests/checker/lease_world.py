@@ -160,7 +160,9 @@ class World:
         if host.life:
             host.life, host.state = 0, {}
             host.leadership = host.leadership if self.setup.outlives else 0
-            self.report(host.name, "stopped", {"how": how, "code": 9 if how == "signal" else 1})
+            self.report(
+                host.name, "stopped", {"how": how} | ({"code": 9, "asked": "kill"} if how == "signal" else {"code": 1})
+            )
 
     def restart(self, host: Host) -> Steps:
         yield SECOND
