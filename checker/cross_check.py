@@ -33,10 +33,10 @@ QUOTE_CHARS = 200
 
 
 class Naming:
-    """A `follower` names `leader` during `interval`, and in `times` (ns) the other members may follow it too.
+    """A `follower` names `leader` during `interval`, and in `times` (ns) enough others may follow it too.
 
     That is a witness until the leader's own reports know better (`note`).  So a follower is no witness for a leader
-    that has since died or stepped down.
+    that has since died or stepped down.  Like a leadership, a naming must last for the time of failure detection.
     """
 
     def __init__(
@@ -50,6 +50,7 @@ class Naming:
         """The latest time, in ns, of the first report of the leader that knows better."""
         self._noticed_by = interval.since + run.detection_ns
         """A follower may be first to notice that the old leader is gone.  By then, in ns, the new one has too."""
+        self._lasting_ns = run.detection_ns
         self._previous: StatusAnswer | None = None
 
     def note(self, report: Op, state: StatusAnswer | None) -> None:
@@ -63,33 +64,41 @@ class Naming:
         if is_over or (ends and report.latest >= self.interval.since) or report.earliest > self._noticed_by:
             self.until = min(self.until, report.latest)
 
+    def lasting_times(self) -> list[tuple[int, int]]:
+        """Returns the times, in ns, in which it is a witness, once the leader's reports have been noted."""
+        times = [(since, min(until, self.until)) for since, until in self.times]
+        return [(since, until) for since, until in times if until - since >= self._lasting_ns]
+
 
 def find_namings(
     suspect: SuspectedViolation,
     intervals: Mapping[str, list[RoleInterval]],
     boots: Mapping[str, list[tuple[int, int]]],
-    run: RunOp,
+    partners: Mapping[str, list[str]] | None,
+    cluster: ClusterState,
 ) -> list[Naming]:
-    """Finds where all members of a majority may follow a server that one of them names.
+    """Finds where enough servers may follow one that a follower names.
 
     Args:
         suspect: The time without a leader.
-        intervals: The roles of each member.
-        boots: By host, when its server ran without having reported a state, in ns.  Only then may a server lead that
-            is no member: at other times it is down, paused or cut off.
-        run: The group's run.
+        intervals: The roles of each server that can lead or follow in it.
+        boots: By host, when its server ran without having reported a state, in ns.  Only then may any other server
+            lead: at other times it is down, paused or cut off.
+        partners: In a gray window, whom each of them reaches, and a quorum is enough.  With None, all must follow.
+        cluster: The group.
     """
-    namings = []
+    namings, run = [], cluster.run
+    suffice = (lambda hosts: intervals.keys() <= {*hosts}) if partners is None else cluster.voter_set.are_quorum
     for follower, own in sorted(intervals.items()):
         for interval in own:
-            leader = run.host(interval.leader_ref[0])
-            if interval.leads or leader == follower or interval.since > suspect.until or interval.until < suspect.since:
+            if interval.leads or interval.since > suspect.until or interval.until < suspect.since:
                 continue
+            leader = run.host(interval.leader_ref[0])
             able = [(-FOREVER, FOREVER)] if leader in intervals else boots.get(leader, [])
-            others = [roles for host, roles in intervals.items() if host not in (follower, leader)]
-            shared = followed_times(others, interval) if able else []
+            near = {host: intervals[host] for host in (partners or {}).get(leader, intervals) if host != leader}
+            shared = followed_times(leader, interval, near, suffice) if able and follower in near else []
             times = [(max(a, c, suspect.since), min(b, d, suspect.until)) for a, _, b, _ in shared for c, d in able]
-            if times := [(since, until) for since, until in times if since < until]:
+            if times := [(since, until) for since, until in times if until - since >= run.detection_ns]:
                 namings.append(Naming(follower, leader, interval, times, run))
     return namings
 
@@ -239,11 +248,10 @@ class _FollowerWitnesses:
                     suspect.unmatched[str(op.process)] = str(op.value.get("line"))[:QUOTE_CHARS]
 
     def contradict(self) -> None:
-        """The longest comes first, to be quoted: a follower's line often precedes its leader's by a moment."""
-        parts = [(since, min(until, each[0].until), each) for each in self._namings for since, until in each[0].times]
+        """The longest comes first, so that the reason names it."""
+        parts = [(since, until, each) for each in self._namings for since, until in each[0].lasting_times()]
         for since, until, (naming, suspect, bound_ns) in sorted(parts, key=lambda part: part[0] - part[1]):
-            if since < until:
-                suspect.contradict(naming, since, until, bound_ns)
+            suspect.contradict(naming, since, until, bound_ns)
 
 
 def _check_write(ok: Op, server: str, invoked: int, suspects: Sequence[tuple[SuspectedViolation, int]]) -> None:

@@ -200,12 +200,14 @@ def joined(overlaps: list[Overlap]) -> list[Overlap]:
     return parts
 
 
-def followed_times(followers: Iterable[list[RoleInterval]], lead: RoleInterval) -> list[Overlap]:
-    """Returns the parts of `lead` in which every one of these servers, given by its intervals, may have followed it."""
-    common: list[Overlap] = [(lead.since, lead.since_op, lead.until, lead.until_op)]
-    for intervals in followers:
-        common = _intersect(common, _following([interval for interval in intervals if not interval.leads], lead))
-    return common
+def followed_times(
+    leader: str, lead: RoleInterval, followers: Mapping[str, list[RoleInterval]], suffice: Callable[[list[str]], bool]
+) -> list[Overlap]:
+    """Returns the parts of `lead` in which `leader` and those of `followers` that may have followed it `suffice`."""
+    times = {leader: [(lead.since, lead.since_op, lead.until, lead.until_op)]}
+    for host, intervals in followers.items():
+        times[host] = _intersect(times[leader], _following([one for one in intervals if not one.leads], lead))
+    return _with_quorum(times, suffice)
 
 
 def _following(intervals: list[RoleInterval], lead: RoleInterval) -> list[Overlap]:

@@ -163,6 +163,8 @@ class LeaderlessPeriod(SuspectedViolation):
         """The reported roles of each member; only in a run that is cross-checked."""
         self.boots: dict[str, list[tuple[int, int]]] = {}
         """`TimeAccount.boots`, in such a run."""
+        self.partners: dict[str, list[str]] | None = None
+        """`VoterSet.partners` of a gray window, in such a run."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
         """Whether the server claims a role, leader or epoch that none of its reports allows at that time."""
@@ -186,8 +188,8 @@ class LeaderlessPeriod(SuspectedViolation):
         return not any(may_follow(interval.leader_ref, lead.leader_ref) for interval in own for lead in leaders)
 
     def namings(self, cluster: ClusterState) -> list[Naming]:
-        """Returns the reports of members that name a leader whom all others may follow."""
-        return find_namings(self, self.intervals, self.boots, cluster.run)
+        """Returns the reports of members that name a leader whom enough others may follow."""
+        return find_namings(self, self.intervals, self.boots, self.partners, cluster)
 
     def _intervals(self, host: str, since: int, until: int) -> list[RoleInterval]:
         return [interval for interval in self.intervals[host] if interval.since <= until and interval.until >= since]
@@ -442,7 +444,8 @@ class Convergence:
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
-            suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in members}
+            suspect.partners = cluster.voter_set.partners(window.conditions) if window.is_gray else None
+            suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in suspect.partners or members}
             suspect.boots = self.account.boots
         tally.suspects.append(suspect)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.checker.story import Story, cut
+from tests.checker.test_gray_failures import deafen, gray, outage
 from tests.checker.test_time_account import answer, judged, led
 
 UNJUDGED = ["epochs", "evidence", "leader-history"]
@@ -96,3 +97,24 @@ def test_all_other_members_must_follow_the_named_leader(
         story.follow(host, "n3", 2, at=4)
     story.elect("n3", 3, at=13)
     assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+def test_the_followers_of_leaders_that_fall_at_once_are_no_witnesses(tmp_path: Path) -> None:
+    story = led(complete_reports=False, unjudged=UNJUDGED)
+    for at in range(3, 13):
+        for host in story.hosts:
+            story.state(host, at=at)
+        story.elect("n3", at, at=at + 0.9)
+    assert answer(judged(story, tmp_path, epoch=12)) == "no-leader"
+
+
+@pytest.mark.parametrize(("followers", "expected"), [(("n1", "n3"), "contradicted"), (("n1",), "gray-outage")])
+def test_beside_something_gray_a_quorum_of_followers_is_enough(
+    followers: tuple[str, ...], expected: str, tmp_path: Path
+) -> None:
+    story = outage(servers=5, complete_reports=False, unjudged=[*UNJUDGED, "durability"])
+    deafen(story, "n5")
+    for host in followers:
+        story.follow(host, "n2", 2, at=5)
+    result = gray(story.check(tmp_path))
+    assert (result.violations or result.unknown)[0].code == expected

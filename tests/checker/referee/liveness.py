@@ -239,28 +239,47 @@ def signs_of_a_leader(case: Case, hosts: Hosts, time: Interval) -> list[Interval
     return [
         *((earliest(op), latest(op)) for op in answers if not is_reported(case, op)),
         *(when for server, when in writes(case, hosts, time) if not had_a_leader(case, server, hosts, when)),
-        *(when for host in hosts for when in named_leaders(case, host, hosts, time)),
     ]
 
 
-def named_leaders(case: Case, follower: str, members: Hosts, time: Interval) -> Iterator[Interval]:
-    """The times in which a member names a leader that the others may follow, and that has said nothing against it."""
+def named_leaders(case: Case, window: Span, time: Interval) -> Iterator[Interval]:
+    """The lasting times in which a server names a leader that enough others may follow, and that has not objected."""
     hosts = {sid: host for host, sid in case.ensemble.sids.items()}
-    for state, begin, end in intervals_of(case, follower):
+    able = window.hosts if window.gray is None else set(case.ensemble.voters) - window.gray.offline
+    roles = {host: intervals_of(case, host) for host in able}
+    for follower, (state, begin, end) in ((host, interval) for host in able for interval in roles[host]):
         leader = hosts.get(state.get("leader", -1), follower)
         if leader == follower or not follows(state, state, state["leader"]):
             continue
-        times = [(max(begin, time[0]), min(end, time[1], objection(case, leader, state.get("epoch"), begin)))]
-        needed = [
-            [(a, b) for other, a, b in intervals_of(case, host) if follows(other, state, state["leader"])]
-            for host in members - {follower, leader}
-        ]
-        if leader not in members:
-            timed = case.group is None or leader in case.ensemble.voters
-            needed.append([part for boot in Account(case).boots(leader) for part in boot if timed])
-        for allowed in needed:
-            times = [(max(a, c), min(b, d)) for a, b in times for c, d in allowed]
-        yield from ((a, b) for a, b in times if a < b)
+        named = {leader: [({"role": "LEADING", "epoch": state.get("epoch")}, begin, end)]}
+        if window.gray is None:
+            led = may_have_converged(case, roles | named, window.hosts | {leader}, [leader])
+        else:
+            links = window.gray.links if leader in able else frozenset()
+            near = [host for host in able - {leader} if not {("drops", leader, host), ("drops", host, leader)} & links]
+            led = [
+                when
+                for size in range(len(near) + 1 if follower in near else 0)
+                for others in combinations(near, size)
+                if case.ensemble.are_quorum([leader, *others])
+                for when in may_have_converged(case, roles | named, frozenset([leader, *others]), [leader])
+            ]
+        timed = case.group is None or leader in case.ensemble.voters
+        alive = [time] if leader in able else [part for boot in Account(case).boots(leader) for part in boot if timed]
+        until = min(time[1], objection(case, leader, state.get("epoch"), begin))
+        times = [(max(a, c, time[0]), min(b, d, until)) for a, b in united(led) for c, d in alive]
+        yield from ((a, b) for a, b in times if b - a >= case.detection)
+
+
+def united(times: list[Interval]) -> list[Interval]:
+    """The same time in sorted parts that do not touch."""
+    parts: list[Interval] = []
+    for begin, end in sorted(times):
+        if parts and begin <= parts[-1][1]:
+            parts[-1] = (parts[-1][0], max(end, parts[-1][1]))
+        else:
+            parts.append((begin, end))
+    return parts
 
 
 def objection(case: Case, leader: str, epoch: int | None, named: float) -> float:
@@ -294,6 +313,7 @@ def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: b
         return ran_out, False
     unobserved = (signs_of_stepping_down if of_leader else signs_of_a_leader)(case, span.hosts, time)
     unobserved += [when for _, when in writes(case, span.hosts, time) if span.gray]
+    unobserved += [] if of_leader else named_leaders(case, span, time)
     ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, unobserved)
     return ran_out, not ran_out
 
@@ -358,12 +378,7 @@ def interventions(case: Case) -> Iterator[Interval]:
 
 def without_brief(case: Case, window: Span, led: list[Interval]) -> list[Interval]:
     """Returns the leaderships that end a wait.  The others join the times in which the window's clock stops."""
-    leaderships: list[Interval] = []
-    for begin, end in sorted(led):
-        if leaderships and begin <= leaderships[-1][1]:
-            leaderships[-1] = (leaderships[-1][0], max(end, leaderships[-1][1]))
-        else:
-            leaderships.append((begin, end))
+    leaderships = united(led)
     brief = [
         (begin, end)
         for begin, end in leaderships

@@ -234,7 +234,12 @@ class Account:
         totals = dict.fromkeys(STATES, 0.0)
         for n, over in spans(self.states):
             totals[self.states[n]] += length([self.between(n, over)])
-        ends = [op["time"] for op in self.case.sorted if op["f"] == "phase" and op["value"]["phase"] == "end"]
+        regained = [(n, self.times[n]) for n, _ in spans(self.has_leader) if self.has_leader[n]]
+        ends = [  # one that is sorted in late does not shorten an outage that is over
+            max([op["time"], *(time for m, time in regained if m < n)])
+            for n, op in enumerate(self.case.sorted)
+            if op["f"] == "phase" and op["value"]["phase"] == "end"
+        ]
         led = [self.between(n, over) for n, over in spans(self.has_leader) if self.has_leader[n]]
         first_leader = min((since for since, _ in led), default=self.end)
         return totals | {
