@@ -195,6 +195,8 @@ def _highest_epoch(state: State) -> int:
 
 def _held(summary: PromiseSummary) -> str:
     epochs, words = summary.result.stats["epochs"], summary.words
+    if not epochs:  # only an appointed leader led
+        return f"no {words.epoch} had two {words.leaders}"
     return f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}"
 
 
