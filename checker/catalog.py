@@ -83,11 +83,6 @@ def promises_of(election: ElectionKind) -> Mapping[str, Promise]:
     return {name: promises()[name] for name in names}
 
 
-def judged_in(election: ElectionKind) -> dict[str, Promise]:
-    """Returns `promises_of` the election, less those that are only measured."""
-    return {name: promise for name, promise in promises_of(election).items() if not is_measured(name)}
-
-
 def election_of(names: Iterable[str]) -> ElectionKind:
     """Returns the kind of election of a run that has results for these promises."""
     return AMONG_SERVERS if promises_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
@@ -96,11 +91,6 @@ def election_of(names: Iterable[str]) -> ElectionKind:
 def is_liveness(name: str) -> bool:
     """Whether this promise breaks when something does not happen within a bound."""
     return name in promises() and promises()[name].category == "liveness"
-
-
-def is_measured(name: str) -> bool:
-    """Whether this promise is measured and never judged."""
-    return name in promises() and promises()[name].category == "measured"
 
 
 def claimed_as(name: str) -> str:

@@ -86,7 +86,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         unreported = {r.name: r.reasons[0] for r in results if not r.judged and r.reasons and not r.stats}
         promises = {
             name: str(why.get(name) or f"{run.system or 'the system'} does not claim it")
-            for name, promise in catalog.judged_in(run.election).items()
+            for name, promise in catalog.promises_of(run.election).items()
             if name in run.unjudged or (promise.opt_in and name not in run.claimed)
         }
         promises |= {name: reason for name, reason in unreported.items() if name not in promises}

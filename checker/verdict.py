@@ -251,7 +251,7 @@ def _finish_group(
         if name not in finished:
             continue
         results[name] = result = finished[name]
-        result.judged = result.judged and name not in run.unjudged and promise.category != "measured"
+        result.judged = result.judged and name not in run.unjudged
         if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases
             continue
         inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)

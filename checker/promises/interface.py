@@ -110,9 +110,9 @@ class PartOf:
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
-Category = Literal["safety", "liveness", "measured"]
+Category = Literal["safety", "liveness"]
 """Safety: a report can break it, and nothing repairs it later.  Liveness: it breaks when something does not happen
-within a bound.  Measured: it is shown and never judged."""
+within a bound."""
 
 Need = Literal["epochs", "votes", "disk", "internals", "clients", "standing leader", "step-downs"]
 """What a system must provide, beyond who leads: the epoch of each leader; each server's vote; the disk of a server that
@@ -182,7 +182,7 @@ class Promise:
         statement: What it promises, as one sentence.
         category: Results and summaries list safety first, then liveness.
         check: The class of its `Checker`, a `FromRecord`, or a `PartOf`.
-        violation_types: The ways in which it can break.  Only a measured promise has none.
+        violation_types: The ways in which it can break.
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
         presumed: Whether a system file makes it without a claim.  A run that judges nothing else is not valid.
@@ -221,8 +221,8 @@ class Promise:
         _check_choice(self.name, "rests_on", self.rests_on, Proof)
         for need in self.needs:
             _check_choice(self.name, "needs", need, Need)
-        if bool(self.violation_types) == (self.category == "measured"):
-            raise ValueError(f"{self.name}: a promise has violation_types, unless it is only measured")
+        if not self.violation_types:
+            raise ValueError(f"{self.name}: a promise needs violation_types")
         try:
             ZAB.fill(self.statement + self.condition)
         except LookupError:

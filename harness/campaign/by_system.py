@@ -105,7 +105,7 @@ class SystemResult(NamedTuple):
     @property
     def checked(self) -> str:
         """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
-        promises = catalog.judged_in(catalog.election_of(self.counts.checked))
+        promises = catalog.promises_of(catalog.election_of(self.counts.checked))
         runs = {name: self.counts.checked.get(name, 0) for name in promises}
         runs |= {name: n for name, n in self.counts.checked.items() if name not in catalog.promises()}  # custom ones
         if self.word != "valid" or not (most := max(runs.values())):

@@ -119,7 +119,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         fault_sets=fault_sets,
         left_out=left_out,
         simulated=simulated,
-        judged=[promise for promise in catalog.judged_in(election) if promise not in unjudged],
+        judged=[promise for promise in catalog.promises_of(election) if promise not in unjudged],
         unjudged=unjudged,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],

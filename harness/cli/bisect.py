@@ -179,7 +179,7 @@ def _new_bisection(
         refuse_if_it_needs_its_test(file.parent, promise, "bisect")
     profile = under_test.profile()
     plan = custom.for_search(plan, promise)
-    promises = (*catalog.judged_in(profile.election), *map(custom.name_of, plan.promises or ()))
+    promises = (*catalog.promises_of(profile.election), *map(custom.name_of, plan.promises or ()))
     if promise not in promises:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, promises)}", where="--promise")
     load_schedule(plan)

@@ -21,7 +21,6 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.history import read
 from onethrone.checker.plural import plural
@@ -259,7 +258,7 @@ def answer(prepared: PreparedRun, verdict: Verdict, measured: Iterable[FaultCost
         costs = [_unmeasured(cost) for cost in costs]
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out", "not measured")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
-    promises = [_held(result, verdict.words) for result in verdict.results if not catalog.is_measured(result.name)]
+    promises = [_held(result, verdict.words) for result in verdict.results]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
     if valid is True and untested:
         summary = f"Every promise that was tested held; not tested: {join_names(untested)}"

@@ -182,7 +182,7 @@ class AttachedSystem:
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
         reason = "a server that is attached does not report enough for it"
-        for name, promise in catalog.judged_in(AMONG_SERVERS).items():
+        for name, promise in catalog.promises_of(AMONG_SERVERS).items():
             if NOT_PROVIDED.intersection(promise.needs):
                 claims[name] = PromiseClaim(name, "reported", why=reason)
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))

@@ -86,7 +86,7 @@ def test_a_bad_history_is_found_by_exactly_the_promise_that_it_breaks(path: Path
 
 def test_every_promise_has_a_bad_history() -> None:
     promises = {promise for path in HISTORIES for promise in expected_verdict(path).get("broken", [])}
-    assert promises == catalog.judged_in(AMONG_SERVERS).keys()
+    assert promises == catalog.promises_of(AMONG_SERVERS).keys()
 
 
 def test_every_history_has_a_verdict_and_the_other_way_round() -> None:

@@ -90,7 +90,7 @@ def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last()
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
-        ({"violation_types": ()}, "epochs: a promise has violation_types"),
+        ({"violation_types": ()}, "epochs: a promise needs violation_types"),
         ({"name": "Few epochs"}, "lowercase words with hyphens"),
         ({"category": "saftey"}, "category has to be one of safety, liveness, measured"),
         ({"needs": ("luck",)}, "needs has to be one of"),

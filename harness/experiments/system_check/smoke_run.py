@@ -332,8 +332,6 @@ def check_promises(ops: Sequence[Op], verdict: Verdict, needs: Mapping[str, str]
     names = [*run["unjudged"], *(name for name in opt_in if name not in run.get("claimed", ()))]
     unclaimed = {name: run["why"].get(name) or "the system does not claim it" for name in names}
     for result in verdict.results:
-        if catalog.is_measured(result.name):
-            continue
         if result.name not in unclaimed:
             yield _check_claim(result, explicit=needs is not None)
         elif needs is None:

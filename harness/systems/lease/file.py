@@ -171,7 +171,7 @@ def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]
 
 
 def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
-    promises = catalog.judged_in(THROUGH_LEASE)
+    promises = catalog.promises_of(THROUGH_LEASE)
     for promise, claim in file.claims.items():
         allowed = _SPECIAL_CLAIMS.get(promise, ("always", "reported"))
         if promise not in promises:

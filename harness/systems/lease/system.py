@@ -168,7 +168,7 @@ class LeaseSystem:
 
     def _claims(self, terms: LeaseTerms, formula: str) -> Iterable[PromiseClaim]:
         claims = self.file.claims
-        for promise in catalog.judged_in(THROUGH_LEASE):
+        for promise in catalog.promises_of(THROUGH_LEASE):
             if claims.get(promise, "reported" if catalog.is_opt_in(promise) else "") == "reported":
                 yield PromiseClaim(promise, "reported", why=f"{self.file.name} does not claim it")
             elif promise == "takeover" and promise not in claims and not self.store.table.expires:

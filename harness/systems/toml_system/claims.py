@@ -26,7 +26,9 @@ _WORDS = {"unique-leader": ("always", "strict"), "no-crash": ("always", "reporte
 
 def claims_of(file: SystemFile) -> tuple[PromiseClaim, ...]:
     """What the file claims about each promise, as a profile states it."""
-    return tuple(claim_of(file, name) for name in catalog.judged_in(AMONG_SERVERS) if catalog.claimed_as(name) == name)
+    return tuple(
+        claim_of(file, name) for name in catalog.promises_of(AMONG_SERVERS) if catalog.claimed_as(name) == name
+    )
 
 
 def claim_of(file: SystemFile, promise: str) -> PromiseClaim:
@@ -61,8 +63,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
         if (whole := catalog.claimed_as(name)) != name:
             yield Problem("claims", name, f"is claimed with {whole}; leave it out, and list exceptions in known_limits")
         elif name in catalog.promises_of(AMONG_SERVERS) and name not in claimable:
-            needs_more = "needs a plug-in: patterns cannot provide the data to judge it"
-            yield Problem("claims", name, "is never judged" if catalog.is_measured(name) else needs_more)
+            yield Problem("claims", name, "needs a plug-in: patterns cannot provide the data to judge it")
         elif name not in claimable:
             yield Problem("claims", name, f"there is no such promise{toml.did_you_mean(name, claimable)}")
         elif claimable[name].bound and not 0 < (file.bound_s(name) or 0) <= 86_400:
@@ -83,7 +84,7 @@ def needs(file: SystemFile) -> dict[str, str]:
 
 def _claimable() -> dict[str, Promise]:
     """The promises that patterns and clients can provide enough information to judge, by name."""
-    promises = catalog.judged_in(AMONG_SERVERS)
+    promises = catalog.promises_of(AMONG_SERVERS)
     return {
         name: promise
         for name, promise in promises.items()

@@ -60,7 +60,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert len(planted) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
-    judged = catalog.judged_in(AMONG_SERVERS)
+    judged = catalog.promises_of(AMONG_SERVERS)
     assert promises == {catalog.claimed_as(name) for name, promise in judged.items() if not promise.opt_in}
 
 
