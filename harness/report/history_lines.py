@@ -1,7 +1,7 @@
 """The lines of the history that the page includes: all of a short run's, and the important ones of a long run's.
 
-There is a budget for each of three ranks: the lines around each op that proves a violation; faults, phases and the
-reports of established leaders; and everything else, if all of it fits.
+There is a budget for each of four ranks: the lines around each op that proves a violation; faults, phases and the
+reports of established leaders; the requests of clients; and everything else.  The last two are all or nothing.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ LINE_MAX = 6_000
 CUT_SHORT = " ... (the rest is in the history)"
 PROOF_BYTES_MAX = 800_000
 IMPORTANT_BYTES_MAX = 300_000
+REQUEST_BYTES_MAX = 150_000
+"""A minute at 10 operations a second.  Beyond that the plots show them, and they must not crowd out the rest."""
 REST_BYTES_MAX = 800_000
 
-_PROOF, _IMPORTANT, _REST = range(3)
+_PROOF, _IMPORTANT, _REQUEST, _REST = range(4)
 
 
 class HistoryLines:
@@ -30,16 +32,16 @@ class HistoryLines:
 
     def __init__(self, proofs: Iterable[int]) -> None:
         self._near_proofs = {proof + offset for proof in proofs for offset in range(-CONTEXT_OPS, CONTEXT_OPS + 1)}
-        self._free_bytes = [PROOF_BYTES_MAX, IMPORTANT_BYTES_MAX, REST_BYTES_MAX]
-        self._lines: tuple[dict[int, str], ...] = ({}, {}, {})
+        self._free_bytes = [PROOF_BYTES_MAX, IMPORTANT_BYTES_MAX, REQUEST_BYTES_MAX, REST_BYTES_MAX]
+        self._lines: tuple[dict[int, str], ...] = ({}, {}, {}, {})
 
     def feed(self, op: Op) -> None:
-        rank = _PROOF if op.index in self._near_proofs else _IMPORTANT if _is_important(op) else _REST
+        rank = _PROOF if op.index in self._near_proofs else _rank(op)
         if self._free_bytes[rank] <= 0:
             return
         line = self._lines[rank][op.index] = truncate(encode(op).decode().rstrip("\n"), LINE_MAX, CUT_SHORT)
         self._free_bytes[rank] -= len(line)
-        if rank == _REST and self._free_bytes[rank] <= 0:
+        if rank >= _REQUEST and self._free_bytes[rank] <= 0:
             self._lines[rank].clear()  # the beginning alone would be of little use
 
     def columns(self) -> dict[str, Any]:
@@ -48,6 +50,8 @@ class HistoryLines:
         return {"i": column(indexes), "x": [visible(lines[i]) for i in indexes], "all": min(self._free_bytes) > 0}
 
 
-def _is_important(op: Op) -> bool:
+def _rank(op: Op) -> int:
     is_leader = op.f in ("act", "lead") or (op.f == "state" and bool(as_dict(op.value).get("established")))
-    return op.process in ("nemesis", "controller") or is_leader
+    if op.process in ("nemesis", "controller") or is_leader:
+        return _IMPORTANT
+    return _REQUEST if isinstance(op.process, int) else _REST

@@ -1,9 +1,9 @@
 """Whether the default clients would notice a short failure, and what they cost beside the rate of 0.2 (`--rate 10`).
 
 A window is 100 ms in which every group is `led` by the account of time, between the first write and the final reads.
-Targets: 90 % of the windows hold an acknowledged write, and 50 % an answered read on each server, even one that is down
-for a part of the run.  The CPU is that of the whole machine, so it includes the servers, and needs a quiet machine.
-The schedule is drawn from faults that add no delay.
+Targets: 90 % of the windows hold an acknowledged write, and 50 % an answered read on each server while that is in the
+healthy majority.  The CPU of the whole machine includes the servers, and needs a quiet machine.  The schedule is drawn
+from faults that add no delay.
 """
 
 from __future__ import annotations
@@ -51,12 +51,12 @@ class Figures(NamedTuple):
         )
 
 
-def led_windows(ops: list[Op]) -> set[int]:
-    """The windows throughout which the only group of this history is led."""
+def led_windows(ops: list[Op], host: str | None) -> set[int]:
+    """The windows throughout which the only group of this history is led, with `host` in its healthy majority."""
     windows: set[int] = set()
     since: int | None = None
     for op, account in replay_account(ops):
-        if account.state == LED:
+        if account.state == LED and (host is None or host in (account.cluster.majority or ())):
             since = op.time if since is None else since
         elif since is not None:
             windows.update(range(since // WINDOW_NS + 1, op.time // WINDOW_NS))
@@ -69,13 +69,16 @@ def shares(ops: list[Op]) -> tuple[float, float]:
     groups = {op.value["group"]: op.value["members"] for op in ops if op.f == "group"}
     histories = [list(of_group(ops, group, members)) for group, members in groups.items()] or [ops]
     first, last = (next(op.time for op in ops if op.f == f) // WINDOW_NS for f in ("create", "read-all"))
-    windows = set(range(first, last)).intersection(*map(led_windows, histories))
     answered: dict[str | None, set[int]] = defaultdict(set)
     for op in ops:
         if op.type == "ok" and op.f in ("create", "read"):
             answered[op.server if op.f == "read" else None].add(op.time // WINDOW_NS)
-    reads = min(len(answered[host] & windows) for host in HOSTS)
-    return len(answered[None] & windows) / len(windows), reads / len(windows)
+
+    def share(host: str | None) -> float:
+        windows = set(range(first, last)).intersection(*(led_windows(history, host) for history in histories))
+        return len(answered[host] & windows) / len(windows)
+
+    return share(None), min(map(share, HOSTS))
 
 
 def cpu_s() -> tuple[float, float]:

@@ -315,6 +315,9 @@ def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
     assert lines["all"]
     assert [json.loads(line)["index"] for line in lines["x"]] == expand(lines["i"]) == list(range(len(story.ops)))
     assert json.loads(lines["x"][40]) == {k: v for k, v in story.ops[40].items() if v is not None}
+    monkeypatch.setattr(history_lines, "REQUEST_BYTES_MAX", 1_000)
+    without_requests = expand(view_of(story, tmp_path)["data"]["ops"]["i"])
+    assert without_requests == [op["index"] for op in story.ops if not isinstance(op["process"], int)]
     monkeypatch.setattr(history_lines, "REST_BYTES_MAX", 10_000)
     few = view_of(story, tmp_path, verdict_with(Violation("epochs", "m", [500], [], [], 0)))
     included = set(expand(few["data"]["ops"]["i"]))
