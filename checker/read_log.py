@@ -58,7 +58,7 @@ class StaleRead:
 class ReadLog:
     """The reads of a history.  `ClientRecord` feeds it, since that decides which values are committed."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_timed: bool = False) -> None:
         self.invokes: dict[Process, Op] = {}
         """For each client, the first `invoke` of a `read` since its last completion of one."""
         self.commits: dict[int, Op] = {}
@@ -68,8 +68,9 @@ class ReadLog:
         """The greatest time, in ns, of the commits that were forgotten."""
         self.checked = 0
         """The number of reads that were answered, and for which a value was due."""
+        self.is_timed = is_timed
         self.checked_at = Times()
-        """When they were answered."""
+        """When they were answered, if `is_timed`.  That costs time, and only a claim about reads needs it."""
         self.stale: list[StaleRead] = []
         self.more_stale = 0
         """Stale reads beyond `READS_MAX`."""
@@ -116,7 +117,8 @@ class ReadLog:
 
     def _check(self, ok: Op) -> None:
         self.checked += 1
-        self.checked_at.recent.append(ok.time)
+        if self.is_timed:
+            self.checked_at.recent.append(ok.time)
 
     def _add_stale(self, invoke: Op, ok: Op, value: int) -> None:
         self._check(ok)

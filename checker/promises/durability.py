@@ -37,7 +37,7 @@ is sent or a request goes wrong, and stops at the next acknowledgement; it resta
 way.  A client whose request went wrong keeps trying to connect, which the history does not show.  So only the end of
 the load stops the clock otherwise: the first final read, or the phase `end`.
 
-Memory: one byte for each value that was tried, in pages, and eight if it was acknowledged.  `checker.read_log`, which
+Memory: one byte for each value that was tried, in pages, and nine if it was acknowledged.  `checker.read_log`, which
 this module feeds, keeps the only ops.
 """
 
@@ -220,7 +220,7 @@ class ClientRecord:
         self.values = ValueTable()
         self._page_start, self._page = 0, bytearray()
         """The page of the last create in `values`: its first value, and the statuses."""
-        self.read_log = ReadLog()
+        self.read_log = ReadLog(is_timed="linearizable-reads" not in cluster.run.unjudged)
         self.acknowledged = 0
         self.acknowledged_at = Times()
         self.tried = 0
@@ -289,11 +289,11 @@ class ClientRecord:
         `_feed_client` has all the rules.  This loop inlines those for the bulk of a history: a call for each op would
         cost a third more.
         """
-        tried = acknowledged = reads = 0
+        tried = reads = 0
         servers, open_reads, log, writes = self.servers, self.open_reads, self.read_log, self.cluster.writes
         invokes, commits, page, first = log.invokes, log.commits, self._page, self._page_start
-        acknowledged_at, checked_at = self.acknowledged_at.recent, log.checked_at.recent
-        end = first + len(page)
+        acknowledged_at, times_reads = self.acknowledged_at.recent, log.is_timed
+        end, acknowledged_before = first + len(page), len(acknowledged_at)
         try:
             for op in ops:
                 if type(op.process) is not int:
@@ -319,7 +319,6 @@ class ClientRecord:
                         elif op.type == "ok" and page[at] == TRIED and not open_reads:
                             page[at] = ACKNOWLEDGED
                             commits[value] = op
-                            acknowledged += 1
                             acknowledged_at.append(op.time)
                             if op.time > writes.no_gap_until:
                                 writes.acknowledge(op.time)
@@ -341,7 +340,8 @@ class ClientRecord:
                             commit = commits[key] if key in commits else log.older_commits[key]
                             if commit.time < invokes.pop(op.process).time:
                                 reads += 1
-                                checked_at.append(op.time)
+                                if times_reads:
+                                    log.checked_at.recent.append(op.time)
                                 continue
                     except (KeyError, TypeError, ValueError):
                         pass  # no invoke, no value that was committed lately, or no value at all
@@ -350,7 +350,7 @@ class ClientRecord:
             self.tried += tried
             self.reads += reads
             log.checked += reads
-            self.acknowledged += acknowledged
+            self.acknowledged += len(acknowledged_at) - acknowledged_before
         return None
 
     def _on_phase(self, op: Op) -> None:

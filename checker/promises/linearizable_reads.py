@@ -38,10 +38,10 @@ def judge(clients: ClientRecord, facts: RunFacts) -> Result:
     if durability.PROMISE.name not in run.unjudged:
         stale = [read for read in stale if lost[read.value] == UNTRIED]
     of_lost_values = len(log.stale) - len(stale)
-    exposed = log.checked_at.count_near(facts.fault_spans, after_ns=run.detection_ns)
-    stats = _stats(log, stale, of_lost_values) | {"met_a_fault": exposed}
+    stats = _stats(log, stale, of_lost_values)
     if PROMISE.name in run.unjudged:
         return Result(PROMISE.name, "unknown", stats=stats if log.checked else {}, judged=False)
+    exposed = stats["met_a_fault"] = log.checked_at.count_near(facts.fault_spans, after_ns=run.detection_ns)
     merged: dict[tuple[str | None, bool, bool, bool], list[StaleRead]] = {}
     for read in stale:
         excused = facts.after_lost_sync(read.ok.time, read.ok.index)

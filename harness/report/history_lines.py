@@ -20,8 +20,8 @@ LINE_MAX = 6_000
 CUT_SHORT = " ... (the rest is in the history)"
 PROOF_BYTES_MAX = 800_000
 IMPORTANT_BYTES_MAX = 300_000
-REQUEST_BYTES_MAX = 150_000
-"""A minute at 10 operations a second.  Beyond that the plots show them, and they must not crowd out the rest."""
+REQUEST_BYTES_MAX = 200_000
+"""About 90 s at 10 operations a second.  Beyond that the plots show them, and they must not crowd out the rest."""
 REST_BYTES_MAX = 800_000
 
 _PROOF, _IMPORTANT, _REQUEST, _REST = range(4)

@@ -85,7 +85,8 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     if tuple(reads.get(name, 0) for name in ("checked", "stale", "longest_stale_s")) != Reads(trial.run).figures():
         kinds.append(Kind("linearizable-reads", "one figure", "another"))
     writes = next(result.stats for result in verdict.results if result.name == "durability")
-    if (writes["met_a_fault"], reads.get("met_a_fault", 0)) != (exposed_writes(trial.run), Reads(trial.run).exposed()):
+    exposed_reads = Reads(trial.run).exposed() if "linearizable-reads" in referee else None
+    if (writes["met_a_fault"], reads.get("met_a_fault")) != (exposed_writes(trial.run), exposed_reads):
         kinds.append(Kind("met a fault", "one figure", "another"))
     stats = next(result.stats for result in verdict.results if result.name == "convergence")
     if stats and {**stats["account_s"], "longest_leaderless": stats.get("longest_leaderless_s", 0)} != trial.account():
