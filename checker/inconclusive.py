@@ -4,6 +4,7 @@ A history that tested nothing is never valid.  It is unknown when
 
 *   no leader was ever established;
 *   no fault was verified (by an `ok` of its start, with evidence);
+*   its faults only cut clients off, and no client ran;
 *   every voter's host was starved for as long as its server was healthy;
 *   it has no `end`, so the run was cut off; the promises are still judged up to the cut;
 *   the run ended early (`end` with `complete: false`);
@@ -53,6 +54,7 @@ GIVE_UP_S = 10
 
 NO_FAULT = "no fault was verified"
 NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
+UNDISTURBED = Reason("undisturbed", "the faults only cut clients off, and no client ran, so they tested nothing")
 FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
 
 WHY_CHARS = 200
@@ -188,6 +190,17 @@ def withdraw_after_lost_sync(result: Result, facts: RunFacts) -> None:
         result.unknown, result.more_violations = result.unknown + excused, 0
         if not result.violations:
             result.valid = "unknown"
+
+
+def note_undisturbed(convergence: Result, facts: RunFacts) -> None:
+    """For a run without clients: marks `convergence` as not tested, in place, if its faults only cut clients off."""
+    if (
+        convergence.judged
+        and convergence.valid is not False
+        and 0 < facts.of_clients == facts.verified.total() - facts.idle
+    ):
+        convergence.valid, convergence.tested = "unknown", False
+        convergence.unknown = [*convergence.unknown, UNDISTURBED]
 
 
 def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: Iterable[ClusterState]) -> list[Reason]:

@@ -24,6 +24,8 @@ class RunFacts:
         """Kind of fault -> how many of them were verified."""
         self.idle = 0
         """How many of those met no packet, and so tested nothing."""
+        self.of_clients = 0
+        """How many of the others only cut clients off."""
         self.end: End | None = None
         self.gaps: dict[str, Reason] = {}
         """After the last op, a reason for each host whose events may be incomplete."""
@@ -67,6 +69,7 @@ class RunFacts:
             elif op.type == "ok" and value.has_evidence:
                 self.verified[op.f] += 1
                 self.idle += value.met_nothing
+                self.of_clients += bool(value.cuts_clients) and not value.met_nothing
                 if value.effects_after:
                     self._lasting_since.setdefault(value.fault, op.time)
                 elif not value.met_nothing:

@@ -525,6 +525,7 @@ class FaultOp(msgspec.Struct, gc=False):
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     corrupts: bool | None = None
+    cuts_clients: bool | None = None
     evidence: dict[str, Any] | None = None
     effects_after: int = msgspec.field(default=0, name="*after")
     """The fault's effects after this step, as a set of the run's `effects`."""

@@ -284,6 +284,8 @@ def _vacuity_reasons(dispatcher: Dispatcher, run: RunOp, results: dict[str, Resu
     if not run.faults_known:
         return []
     if dispatcher.lease_record is None:
+        if not (results["durability"].stats.get("creates") or dispatcher.has_custom_ok):
+            inconclusive.note_undisturbed(results["convergence"], dispatcher.facts)
         reasons = inconclusive.vacuity_reasons(results, dispatcher.facts, dispatcher.clusters)
     else:
         reasons = inconclusive.lease_vacuity_reasons(dispatcher.lease_record, dispatcher.facts)

@@ -389,7 +389,7 @@ class ClientRecord:
         elif op.f == "create":
             self.unanswered = self.unanswered + 1 if op.type == "invoke" else max(0, self.unanswered - 1)
             self.waiting_since, self._last_attempt = min(self.waiting_since, op.time), op.time
-        elif op.f == "read" and op.type in ("fail", "info"):
+        elif op.f in ("read", "connect") and op.type in ("fail", "info"):
             self.waiting_since, self._last_attempt = min(self.waiting_since, op.time), op.time
         elif op.f == "read-all" and op.type == "invoke" and phase in ("everyone", "end") and not self.unanswered:
             self._stop_waiting(op.time)

@@ -23,6 +23,7 @@ EXPLANATIONS = {
     "clock-error": ("The hosts' clocks could not be read precisely enough.", _QUIETER),
     "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
     "old-history": ("This history is too old to judge an outage beside a gray fault.", "Run its schedule again."),
+    "undisturbed": ("No fault could disturb the election.", "Add a fault that hits the leader, or run clients."),
     "cut-off": ("The history ends before the run did.", "Wait for the run to end. If it was killed, run it again."),
     "ended-early": ("The run ended early.", "Remove what stopped it, and run it again."),
     "harness-failed": ("The harness failed before the run was over.", "Fix what this says, and run it again."),

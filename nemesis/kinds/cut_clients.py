@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from onethrone.nemesis.kinds.backends import NFT
 from onethrone.nemesis.kinds.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
@@ -33,6 +34,9 @@ class CutClients(OnServers):
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"degraded" if "port" in params else "drops": grudge}] if grudge else []
+
+    def history_fields(self, params: Params) -> dict[str, Any]:
+        return {"cuts_clients": True}
 
     def requests(
         self,

@@ -334,6 +334,24 @@ def test_both_figures_end_where_our_shutdown_begins(tmp_path: Path) -> None:
     assert (longest.leaderless_s, longest.without_write_s) == (1, 1)
 
 
+@pytest.mark.parametrize(("also", "is_tested"), [("", False), ("client", True), ("pause", True)])
+def test_cutting_off_clients_that_do_not_exist_tests_nothing(tmp_path: Path, also: str, is_tested: bool) -> None:
+    story = Story(3, unjudged=["durability"])
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", "cut-clients", [], begin=1.5, end=2, hosts=["n3"], cuts_clients=True)
+    if also == "client":
+        story.create(1, at=1.0)
+    elif also == "pause":
+        story.fault("f2", "pause", [{"paused": ["n1"]}], begin=2.5, end=2.6)
+    story.phase("majority", at=3)
+    story.phase("everyone", at=4)
+    story.end(at=5)
+    verdict = story.check(tmp_path)
+    convergence = next(result for result in verdict.results if result.name == "convergence")
+    assert (convergence.tested, convergence.valid) == ((True, True) if is_tested else (False, "unknown"))
+    assert is_tested or (verdict.valid, [reason.code for reason in verdict.unknown]) == ("unknown", ["undisturbed"])
+
+
 def test_a_run_that_never_had_a_leader_does_not_claim_an_outage_of_zero(tmp_path: Path) -> None:
     story = Story(3)
     story.end(at=20)

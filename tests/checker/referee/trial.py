@@ -84,6 +84,8 @@ class Trial:
         cases = {name: [self.run] if name in ("durability", "linearizable-reads") else self.cases for name in PROMISES}
         by_promise = {name: worst(name, [judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
         by_promise["no-crash"] = exits.no_crash(self.run, self.cases, self.ordered)
+        if by_promise["convergence"] in (VALID, NOT_TESTED) and self.is_undisturbed():
+            by_promise["convergence"] = UNKNOWN
         unjudged = set(self.run.value.get("unjudged") or ())
         if "best-history" in unjudged:
             unjudged |= {"leader-history", "durability"}
@@ -102,6 +104,12 @@ class Trial:
             )
             judged["verdict"] = UNKNOWN if unknown or self.is_doubtful() else VALID
         return judged
+
+    def is_undisturbed(self) -> bool:
+        """Whether the faults only cut off clients that never wrote."""
+        faults = [op["value"] for op in self.run.sorted if is_verified_start(op) and "idle" not in op]
+        wrote = any((op["type"], op["f"]) == ("invoke", "create") for op in self.run.ops)
+        return bool(faults) and all(fault.get("cuts_clients") for fault in faults) and not wrote
 
     def verdicts_without_faults(self) -> dict[str, str]:
         """Of an imported history, which is never valid."""

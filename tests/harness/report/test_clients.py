@@ -29,7 +29,7 @@ def story_of(*requests: Request) -> Story:
     story = Story(3)
     story.elect("n1", epoch=1, at=0.5)
     for number, (f, outcome, sent, answered) in enumerate(requests):
-        value = {"create": number, "read": [0, None], "read-all": []}[f]
+        value = {"connect": None, "create": number, "read": [0, None], "read-all": []}[f]
         story.add(number, "invoke", f, value, at=sent, server="n1")
         if outcome:
             story.add(number, outcome, f, value, at=answered, server="n1")
@@ -50,6 +50,7 @@ def write(outcome: str | None, sent: float, answered: float = 0) -> Request:
         pytest.param([write("ok", 2), ("read", "ok", 5, 6), write("ok", 9, 9.3)], (9, 9.3), id="they only read"),
         pytest.param([write("ok", 2), write("info", 3, 5), write("fail", 6), write("ok", 9)], (3, 9.1), id="retries"),
         pytest.param([write("ok", 2), ("read", "fail", 3, 4), write("ok", 9)], (4, 9.1), id="a read lost its session"),
+        pytest.param([write("ok", 2), ("connect", "fail", 3, 4), write("ok", 9)], (4, 9.1), id="no connection"),
         pytest.param([write("ok", 2, 9), write("ok", 3, 4)], (4, 9), id="another write was under way"),
         pytest.param([write("ok", 2), write("info", 3, 5)], (3, 30), id="until the end of the load"),
         pytest.param([write("fail", 3), ("read-all", "ok", 26, 27)], (3, 26), id="until the final reads"),

@@ -98,7 +98,8 @@ def test_the_time_before_the_first_start_and_after_the_last_stop_is_not_without_
         op.time = round(at * 1e9)
     page = open_story(open_report, story, tmp_path)
     assert 34e6 < view(page)[0] < view(page)[1] < 46e6
-    expect(page.locator(".figures dd").first).to_have_text(re.compile(r"^(1\.9|2\.0)\d s$"))
+    expect(page.locator(".figures dd").first).to_have_text("0 ms")
+    expect(page.locator(".boot")).to_have_text(re.compile(r"The boot took (1\.9|2\.0)\d s"))
     labels = drawn_labels(page, "0")
     assert {"setup", "shutdown"} <= labels
     assert all(float(label.split()[-2]) < 2.1 for label in labels if label.startswith("no leader for"))
