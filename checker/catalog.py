@@ -37,6 +37,7 @@ MODULES = (
     "promises.convergence",
     "promises.gray_failures",
     "promises.stepping_down",
+    "promises.availability",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",
@@ -95,8 +96,9 @@ def is_liveness(name: str) -> bool:
 
 def claimed_as(name: str) -> str:
     """Returns the promise that a system claims, or disclaims, for this one: usually itself."""
-    check = promises()[name].check if name in promises() else None
-    return check.promise if isinstance(check, PartOf) else name
+    if (promise := promises().get(name)) is None:
+        return name
+    return promise.check.promise if isinstance(promise.check, PartOf) else promise.claimed_with or name
 
 
 def is_opt_in(name: str) -> bool:

@@ -1,10 +1,12 @@
 """Decides during a run whether the cluster has converged after the latest step of the nemesis.
 
-The model (docs/schedules.md, "Conditions").  The watch feeds the ops so far to the promises `convergence` and
-`stepping-down`, and reads their clocks.  It ends waits, and judges nothing: the verdict comes from the whole history.
+The model (docs/schedules.md, "Conditions").  The watch feeds the ops so far to the promises `convergence`,
+`stepping-down` and `availability`, and reads their clocks.  It ends waits, and judges nothing: the verdict comes from
+the whole history.
 
 A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
-without a quorum, or a server boots or has yet to rejoin after a data fault.
+without a quorum, or a server boots or has yet to rejoin after a data fault.  Or a majority that has a leader has not
+acknowledged a write: none at all although clients have tried, or in a recovery phase none for half their timeout.
 Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
 stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
 
@@ -33,6 +35,9 @@ from typing import Final
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.excuses import waits
 from onethrone.checker.history import Op, Process
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.promises.availability import PROMISE as AVAILABILITY
+from onethrone.checker.promises.availability import Availability
 from onethrone.checker.promises.convergence import PROMISE as CONVERGENCE
 from onethrone.checker.promises.convergence import RECOVERY_PHASES, Convergence, bound_ns
 from onethrone.checker.promises.stepping_down import PROMISE as STEPPING_DOWN
@@ -74,10 +79,12 @@ class ConvergenceWatch:
     def __init__(self, detect_s: float, lag_s: float = 0.0) -> None:
         self._detect_ns = round(detect_s * 1e9)
         self._lag_ns = round(lag_s * 1e9)
-        self._dispatcher = Dispatcher(promises=(CONVERGENCE, STEPPING_DOWN))
+        self._dispatcher = Dispatcher(promises=(CONVERGENCE, STEPPING_DOWN, AVAILABILITY))
         self._held_back: list[Op] = []
         self._acknowledged: list[int] = []
         """The times of the acknowledged writes that the promises have yet to see."""
+        self._tried_ns: dict[str | None, int] = {}
+        """By server, when a client last sent it a write, or failed to connect."""
         self._step_ns = 0
         """The time of the last op of the nemesis."""
         self._started_ns: int | None = None
@@ -94,6 +101,8 @@ class ConvergenceWatch:
         """Takes the next ops of the history, with their values as they were recorded.  It does not change them."""
         for op in ops:
             if type(op.process) is int:
+                if op.type == "invoke" and op.f in ("create", "connect"):
+                    self._tried_ns[op.server] = op.time
                 if op.f == "create":
                     if op.type == "ok":
                         self._acknowledged.append(op.time)
@@ -116,16 +125,19 @@ class ConvergenceWatch:
                 blocked.add(op.process)
             (later if op.process in blocked else ready).append(op)
         self._held_back = later
+        acknowledged, self._acknowledged = self._acknowledged, []
+        if self._malformed:
+            return
+        try:
+            self._dispatcher.feed(ready)
+        except InvalidValue:  # the verdict will say what is wrong
+            self._malformed = True
+            return
         if (cluster := self._dispatcher.cluster) is not None:
-            for time in self._acknowledged:
+            for time in acknowledged:
                 cluster.writes.acknowledge(time)
-            self._acknowledged.clear()
-        if ready and not self._malformed:
-            try:
-                self._dispatcher.feed(ready)
-                self._dispatcher.drain()
-            except InvalidValue:  # the verdict will say what is wrong
-                self._malformed = True
+        if ready:
+            self._dispatcher.drain()
 
     def outcome(self, now_ns: int) -> str:
         """Returns `CONVERGED` or `BOUND` if a wait is over at this time of the run; otherwise "".
@@ -152,8 +164,11 @@ class ConvergenceWatch:
         groups = self._groups()
         if any(group.clock_runs(now_ns) for group in groups):
             return ""
+        unserved = [group for group in groups if self._owes_write(group, now_ns)]
+        if any(group.write_clock_runs(now_ns) for group in unserved):
+            return ""
         if all(self._stayed_stable(group, now_ns) for group in groups):
-            return BOUND if any(group.overdue() for group in groups) else CONVERGED
+            return BOUND if unserved or any(group.overdue() for group in groups) else CONVERGED
         joined_ns = max((group.cluster.joined.time for group in groups if group.cluster.joined), default=0)
         quiet_ns = now_ns - max(self._step_ns, joined_ns)
         if quiet_ns >= round(PAST_BOUND * bound_ns(run)):
@@ -174,7 +189,20 @@ class ConvergenceWatch:
         checkers = self._dispatcher.checkers
         convergence = [checker for checker in checkers if isinstance(checker, Convergence)]
         stepping_down = [checker for checker in checkers if isinstance(checker, SteppingDown)]
-        return [_Group(*pair) for pair in zip(convergence, stepping_down, strict=True)]
+        availability = [checker for checker in checkers if isinstance(checker, Availability)]
+        return [_Group(*three) for three in zip(convergence, stepping_down, availability, strict=True)]
+
+    def _owes_write(self, group: _Group, now_ns: int) -> bool:
+        cluster, window, run = group.cluster, group.availability.window, group.cluster.run
+        is_written = cluster is self._dispatcher.by_group[self._dispatcher.written_group].cluster
+        is_claimed = AVAILABILITY.name not in run.unjudged
+        if not (window.connected and self._tried_ns and is_written and is_claimed and cluster.has_leader()):
+            return False
+        if cluster.fault_state.phase in RECOVERY_PHASES:
+            return cluster.writes.last < max(window.since, now_ns - group.availability.timeout_ns // 2)
+        servers = cluster.effects.hosts_in(window.situations[-1].servers)
+        tried = any(self._tried_ns.get(server, -FOREVER) >= window.since for server in servers)
+        return tried and -FOREVER < cluster.writes.last < window.since
 
     def _stayed_stable(self, group: _Group, now_ns: int) -> bool:
         if not group.stable() or group.assumed():
@@ -192,8 +220,9 @@ class ConvergenceWatch:
 class _Group:
     """Reads the clocks of one group's promises.  A promise that the system does not claim has no clock."""
 
-    def __init__(self, convergence: Convergence, stepping_down: SteppingDown) -> None:
+    def __init__(self, convergence: Convergence, stepping_down: SteppingDown, availability: Availability) -> None:
         self.cluster = cluster = convergence.cluster
+        self.availability = availability
         self._convergence = convergence
         self._stepping_down = stepping_down
         self._claims_convergence = CONVERGENCE.name not in cluster.run.unjudged
@@ -217,6 +246,12 @@ class _Group:
             or any(now_ns - self._boot_began_ns(host) < boot_ns for host in self._booting)
             or not all(self._ran_out(hosts, since, now_ns, limit_ns) for hosts, since, limit_ns in clocks)
         )
+
+    def write_clock_runs(self, now_ns: int) -> bool:
+        """Whether the majority still has time to acknowledge a write."""
+        cluster, window = self.cluster, self.availability.window
+        hosts, since = frozenset(cluster.effects.hosts_in(window.connected)), max(window.since, cluster.writes.last)
+        return not self._ran_out(hosts, since, now_ns, self.availability.bound_ns)
 
     def _boot_began_ns(self, host: str) -> int:
         fault_state = self.cluster.fault_state

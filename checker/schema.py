@@ -33,6 +33,9 @@ BOOT_S = 15.0
 DETECTION_S = 1.0
 """The default for `Bounds.detection_s`, if the run has no settings to derive it from."""
 
+CLIENT_TIMEOUT_S = 2.0
+"""The default for `RunOp.client_timeout_s`, and for the clients of a run."""
+
 LABEL_MAX = 300
 """Maximum length of a group's label."""
 
@@ -183,6 +186,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
     dirty_reads: bool = False
     """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
+    client_timeout_s: Bound | None = None
+    """How long a client waits for an answer.  A run that states it has clients that try to write all the time."""
     standing_leader: bool = True
     """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
     stated_strict_epochs: bool | None = msgspec.field(default=None, name="strict_epochs")
@@ -222,6 +227,11 @@ class RunOp(msgspec.Struct, dict=True):
     def boot_ns(self) -> int:
         """The bound from a server's start to its first report, in nanoseconds."""
         return round((BOOT_S if self.bounds.boot_s is None else self.bounds.boot_s) * 1e9)
+
+    @property
+    def client_timeout_ns(self) -> int:
+        """How long a client waits for an answer, in nanoseconds."""
+        return round((self.client_timeout_s or CLIENT_TIMEOUT_S) * 1e9)
 
     @property
     def detection_ns(self) -> int:

@@ -223,7 +223,7 @@ class TimeAccount:
             self._count_leaderless(now, True)
             for host in self.cluster.effects.hosts_in(self._booting):
                 self._stop_boot_clock(host, now)
-        self._opened_at, self._is_open = self._opened_at or now, False
+        self._opened_at, self._is_open = now if self._opened_at is None else self._opened_at, False
 
     def _note_fault_state(self, op: Op, now: int) -> None:
         """Opens and closes the account, times the boots, and ends the stretch if the conditions changed."""

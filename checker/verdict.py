@@ -23,6 +23,8 @@ from onethrone.checker.forgetting.damage import FaultDamage
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.promises import no_crash
+from onethrone.checker.promises.availability import Availability
+from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.schema import InvalidValue, RunOp
@@ -236,6 +238,10 @@ def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op]) -> FaultD
         dispatcher.clients.find_proofs(ops)
     if run.complete_reports is False:
         _cross_check(dispatcher, ops)
+    checkers = dispatcher.by_group[dispatcher.written_group].checkers
+    availability, convergence = checkers.get("availability"), checkers.get("convergence")
+    if isinstance(availability, Availability) and isinstance(convergence, Convergence):
+        availability.examine(ops, convergence)
     return damage
 
 

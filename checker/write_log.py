@@ -34,6 +34,20 @@ class WriteLog:
         self._gap_ns = min(GAP_NS, detection_ns)
         self._starts = array("q")
         self._ends = array("q")
+        self._loads: list[int] = []
+        """The times at which clients began to write and stopped, in turn."""
+
+    def note_load(self, time: int, writing: bool) -> None:
+        """Records that a client tries to write at this time, or that all have stopped for the final reads."""
+        if writing != (len(self._loads) % 2 == 1):
+            self._loads.append(max([time, *self._loads[-1:]]))
+
+    def loads(self, since: int, until: int) -> list[tuple[int, int]]:
+        """Returns the parts of this time in which clients were at work, in order."""
+        first = bisect_right(self._loads, since) // 2 * 2
+        times = [*self._loads[first : bisect_right(self._loads, until)], FOREVER]
+        parts = [(max(times[n], since), min(times[n + 1], until)) for n in range(0, len(times) - 1, 2)]
+        return [(start, end) for start, end in parts if start < end]
 
     def acknowledge(self, time: int) -> None:
         """Records the next acknowledgement in the order of the file."""

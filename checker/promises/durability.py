@@ -25,7 +25,7 @@ It is tested only by acknowledged writes that met a fault (`checker.exposure`).
 
 The controller runs all clients, so their ops have one clock, and the order of the file is their order.
 
-It is unknown when fewer than a tenth of the writes were acknowledged, or when a voter has no final read.  A voter that
+It is unknown when no write was acknowledged, or when a voter has no final read.  A voter that
 refused its last one (`fail`) needs none if the run says that only leaders may serve them (`leader_reads`), and
 exactly one server did.
 
@@ -75,9 +75,6 @@ LISTED_MAX = 100
 
 PROVEN_MAX = 10
 """Maximum number of lost values for which a violation also names the ops that show them to be committed."""
-
-TRIES_PER_ACKNOWLEDGEMENT_MAX = 10
-"""With more writes than this for each that was acknowledged, the clients have hardly put the promise to the test."""
 
 UNEXPOSED = f"no write was acknowledged during a fault, or in the {FRESH_NS / 1e9:g} s before one"
 
@@ -235,6 +232,7 @@ class ClientRecord:
         """The start and the end of the first, which may include the boot."""
         self._shutdown_at = FOREVER
         self._last_attempt = 0
+        self._write_error = ""
         self.open_reads: dict[tuple[Process, str | None], tuple[Op, str | None, list[int]]] = {}
         """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
         self.final_reads: set[str] = set()
@@ -376,11 +374,14 @@ class ClientRecord:
                 self.read_log.unanswered(op)
             elif op.f == "read-all":
                 self._read_all(op, phase)
+            if op.f in ("create", "connect"):
+                self.cluster.writes.note_load(op.time, True)
+                self._write_error = op.error or self._write_error
             self._time_request(op, phase)
         except InvalidValue as error:
             error.index = op.index
             raise
-        return op.f in ("create", "read", "read-all")
+        return op.f in ("create", "read", "read-all", "connect")
 
     def _time_request(self, op: Op, phase: str | None) -> None:
         """Runs the clock of the time without an acknowledged write."""
@@ -482,6 +483,9 @@ class ClientRecord:
     def _read_all(self, op: Op, phase: str | None) -> None:
         if op.type == "invoke":
             self.open_reads[op.process, op.server] = (op, phase, [])
+            if phase in ("everyone", "end"):
+                self.cluster.writes.note_load(op.time, False)
+                self._page = bytearray()  # so that `_feed_client` sees the next create
             return
         invoke, invoked_phase, since = self.open_reads.pop((op.process, op.server), (None, None, []))
         if op.type != "ok":
@@ -563,10 +567,8 @@ class ClientRecord:
 
     def _write_reasons(self) -> Iterator[Reason]:
         if not self.acknowledged:
-            yield Reason("no-writes", "no write was acknowledged")
-        elif self.tried > TRIES_PER_ACKNOWLEDGEMENT_MAX * self.acknowledged:
-            verb = "was" if self.acknowledged == 1 else "were"
-            yield Reason("few-writes", f"only {self.acknowledged} of {self.tried} writes {verb} acknowledged")
+            error = f"; clients got {self._write_error[:200]!r}" if self._write_error else ""
+            yield Reason("no-writes", f"no write was acknowledged{error}")
 
     def _final_read_reasons(self) -> Iterator[Reason]:
         unread = [host for host in self.cluster.voters if host not in self.final_reads and host not in self.absent]

@@ -186,6 +186,7 @@ class Promise:
         needs: What a system must provide for it.  System files and attached servers cannot provide everything.
         opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
         presumed: Whether a system file makes it without a claim.  A run that judges nothing else is not valid.
+        claimed_with: The promise whose bound it shares.  A system makes both or neither.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
         rests_on: What proves its violations.
         bound: Its time bound, if systems state one.
@@ -205,6 +206,7 @@ class Promise:
     needs: tuple[Need, ...] = ()
     opt_in: bool = False
     presumed: bool = False
+    claimed_with: str = ""
     needs_faults: bool = True
     rests_on: Proof = "presence"
     bound: Bound | None = None

@@ -30,7 +30,7 @@ ERRORS_SHOWN = 8
 """Maximum numbers of different errors that are counted, and that are shown."""
 
 WRITE_OK, READ_OK, UNKNOWN, FAILED, CUSTOM_OK = SERIES = range(5)
-_NAMES = {"create": "writes", "read": "reads", "read-all": "final reads"}
+_NAMES = {"create": "writes", "read": "reads", "read-all": "final reads", "connect": "failed connections"}
 
 
 class RequestRow(NamedTuple):
@@ -95,7 +95,7 @@ class ClientRequests:
         invoke = self._pending.pop(op.process, None)
         if op.error and (len(self._errors) < ERRORS_MAX or op.error in self._errors):
             self._errors[op.error] += 1
-        if op.f == "read-all":  # these are ours, and come after the load
+        if op.f in ("read-all", "connect"):  # no part of the load
             return
         ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f == "read" else WRITE_OK
         series = FAILED if op.type == "fail" else UNKNOWN if op.type == "info" else ok

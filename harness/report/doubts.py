@@ -48,7 +48,11 @@ EXPLANATIONS = {
     "not-tested": ("The run did not test every promise.", _LONGER),
     "evidence-pending": ("A {leader} had no time to show its quorum.", _LONGER),
     "no-writes": ("No write was acknowledged.", _WORKLOAD),
-    "few-writes": ("Too few writes were acknowledged.", _WORKLOAD),
+    "few-tries": (
+        "No write succeeded for a long time, but clients rarely tried.",
+        "Run it with a higher rate of writes.",
+    ),
+    "leaderless": ("No write succeeded while there was no {leader}.", "Look at the promise that was broken."),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
     "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),

@@ -55,6 +55,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "crash": crashes.crash,
     "no-leader": waits.no_leader,
     "gray-outage": waits.gray_outage,
+    "not-serving": waits.not_serving,
     "stale-leader": waits.stale_leader,
     "overlap": leases.overlap,
     "no-takeover": leases.no_takeover,

@@ -734,7 +734,7 @@ class Phases:
             self.recorder.now,
             workers=self.plan.workload.workers,
             rate_per_s=self.plan.workload.rate_per_s or (None if is_brisk else GENTLE_RATE_PER_S),
-            deadline_s=self.plan.workload.deadline_s or 2.0,
+            deadline_s=self.run_op.client_timeout_ns / 1e9,
             seed=self.plan.seed,
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
             is_paused=self.monitor.is_paused,

@@ -196,16 +196,24 @@ class _SimulatedWorker:
         """Open a session on the current server, or move on to the next one."""
         clients = self.clients
         process = clients.world.hosts[self.host].process
-        if process is None or not process.server.serving:
+        began, server = clients.world.now, self.host
+
+        def give_up(error: str) -> None:
+            if clients.running:
+                clients.record.operation(self.number, "invoke", "connect", None, server)
+                clients.record.ops[-1].time = began
+                clients.record.operation(self.number, "fail", "connect", None, server, error)
             self.at_host += 1
             self.resume_after(PAUSE)
+
+        if process is None or not process.server.serving:
+            give_up("refused")
             return
         self.session = clients.new_session()
 
         def on_session(error: int | None) -> None:
             if error is None or not process.alive or not process.server.serving:
-                self.at_host += 1
-                self.resume_after(PAUSE)
+                give_up("no answer")
                 return
             self.process = process
             clients.sessions.setdefault(process, []).append(self)

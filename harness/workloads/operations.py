@@ -85,6 +85,12 @@ class Operations:
             self._decide(value, caller.host, is_committed=outcome == "ok")
         return outcome, value
 
+    def not_connected(self, process: int, host: str, waited_ns: int, error: str) -> None:
+        """Record that a writer got no session from the server on a host, after waiting this long."""
+        now = self._now()
+        self._history.append(process, "invoke", "connect", None, time=max(0, now - waited_ns), server=host)
+        self._history.append(process, "fail", "connect", None, time=now, server=host, error=error)
+
     def read(self, caller: Caller, value: int, call: Callable[[int], int | None]) -> OpType:
         """Look up a value with `call`, which raises `ClientError`."""
         self._append(caller, "invoke", "read", [value, None])

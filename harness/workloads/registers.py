@@ -22,7 +22,7 @@ The rules:
 1.  A value is written by one request, once.  A write with an unknown outcome is never retried.
 2.  A process does one operation at a time, and one that finished with `info` may still be in progress.  So after an
     `info` the client continues as a new process (Jepsen's rule).
-3.  Opening a session is not an operation, and is not recorded.
+3.  Opening a session is recorded only if a writer fails at it, and the server may be to blame (`connect`).
 4.  What clients know about leaders and pauses only aims their operations.  No verdict rests on it.
 5.  When everything is healed, every server lists all its values (`final_reads`).  Values are consecutive, so they are
     recorded as ranges: [[1, 599], [601, 700]].
@@ -45,8 +45,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from onethrone.checker.history import OpType, Writer
-from onethrone.harness import UsageError, describe_unexpected
-from onethrone.harness.workloads.connections import disconnect
+from onethrone.harness import ConnectionRefused, HarnessError, UsageError, describe_unexpected
+from onethrone.harness.workloads.connections import describe_error, disconnect
 from onethrone.harness.workloads.final_reads import FinalReads
 from onethrone.harness.workloads.interface import ClientNotStarted, Clients, OutcomeUnknown, RegisterClient, SocketLike
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, Commit, Operations
@@ -258,14 +258,19 @@ class _ClientThread:
 
     def _caller(self, deadline_s: float) -> Caller | None:
         """Opens a session if there is none.  None if that fails, or if the workload is to stop."""
+        began_ns = time.monotonic_ns()
         try:
             if self._client is None:
                 self._client = self._workload._clients.connect(self._connect, deadline_s)
         except NO_SESSION as error:
             LOG.debug("%s: no session on %s: %s", self.thread.name, self._host, error)
             self._drop_session()
+            self._on_no_session(error, time.monotonic_ns() - began_ns)
             return None
         return None if self._stop.is_set() else Caller(self._process, self._host, self._client)
+
+    def _on_no_session(self, error: Exception, waited_ns: int) -> None:
+        """Only the attempts of writers are evidence."""
 
     def _connect(self, port: int) -> SocketLike:
         connection = self._connection = self._workload._connect(self._host, port)
@@ -306,6 +311,11 @@ class _Writer(_ClientThread):
                 newest = workload._newest
                 self._stop.wait(retry_s)
         return False
+
+    def _on_no_session(self, error: Exception, waited_ns: int) -> None:
+        is_ours = isinstance(error, HarnessError | UsageError | ClientNotStarted)  # SSH failed, or the client did
+        if (isinstance(error, ConnectionRefused) or not is_ours) and not self._stop.is_set():
+            self._operations.not_connected(self._process, self._host, waited_ns, describe_error(error))
 
     def _write(self) -> bool:
         """Try once, and return whether the write was acknowledged."""

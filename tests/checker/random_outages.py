@@ -10,6 +10,9 @@ DELAYS = (10**8, 15 * 10**7, 19 * 10**7, 2 * 10**8, 6 * 10**8, 2 * SECOND)
 
 
 class RandomOutages(RandomRun):
+    refuses = False
+    """Whether the storm ends with a time in which clients try in vain."""
+
     def run_value(self) -> Value:
         rng, value = self.rng, super().run_value()
         for name, choices in (("boot_s", (0.5, 2, 5)), ("detection_s", (0.1, 1, 3))):
@@ -21,6 +24,9 @@ class RandomOutages(RandomRun):
             value["strict_epochs"] = False
         if rng.random() < 0.03:
             value["unjudged"] = ["convergence"]
+        self.refuses = rng.random() < 0.2
+        if self.refuses:
+            value |= {"client_timeout_s": rng.choice((None, 0.5, 0.5)), "leader_reads": rng.random() < 0.3}
         return value
 
     def storm(self) -> None:
@@ -32,6 +38,35 @@ class RandomOutages(RandomRun):
             while self.faults:
                 self.end_fault()
             self.elect()
+        if self.refuses:
+            self.refuse()
+
+    def refuse(self) -> None:
+        """Writes and connections fail for about a bound, amid whatever may excuse that."""
+        rng, hosts = self.rng, self.rng.choice((self.hosts, [self.leader or "n1"]))
+        interludes = (self.hiccup, self.doubtful_fault, self.cut_clients, self.create, self.fall, self.elect)
+        self.create()
+        for _ in range(rng.randrange(5, 40)):
+            self.wait(rng.choice((0.3, 0.6, 0.9)))
+            if rng.random() < 0.05:
+                rng.choice(interludes)()
+            server, value = rng.choice(hosts), self.created
+            if rng.random() < 0.3:
+                self.add(9, "invoke", "connect", None, server=server)
+                self.wait(rng.choice((0.01, 1)))
+                self.add(9, "fail", "connect", None, server=server, error="refused")
+                continue
+            self.created += 1
+            self.add(9, "invoke", "create", value, server=server)
+            self.wait(rng.choice((0.01, 0.01, 0.01, 2)))
+            self.add(9, rng.choice(("fail", "info")), "create", value, server=server, error="full")
+        self.create()
+
+    def cut_clients(self) -> None:
+        if "clients" not in self.faults:
+            value = {"fault": "clients", "step": "start", "effects": [], "hosts": [self.rng.choice(self.hosts)]}
+            self.faults["clients"] = ("cut-clients", value | {"cuts_clients": True})
+            self.do(*self.faults["clients"])
 
     def lose_leader(self) -> None:
         """With no fault.  Some servers may not notice, or not report it."""

@@ -225,3 +225,12 @@ def test_leaders_that_fall_at_once_are_held_past_the_bound_without_their_time() 
         story.elect("n2", epoch=2 + number, at=3.0 + number, voters="n1 n2")
         story.state("n2", at=3.15 + number)
     assert ending(story, 2.0) == (BOUND, about(2.02 + 4 / 3 * (CONVERGENCE_S + 4 * 0.1)))
+
+
+@pytest.mark.parametrize(("written_s", "outcome", "ends_s"), [(7.0, CONVERGED, 7.01), (99, BOUND, 1.01 + 4 / 3 * 5.2)])
+def test_a_recovery_phase_ends_with_a_write_or_past_the_bound(written_s: float, outcome: str, ends_s: float) -> None:
+    story = led()
+    story.create(1, at=1.0)
+    story.phase("majority", at=3.0)
+    story.create(2, at=written_s)
+    assert ending(story, 3.0) == (outcome, about(ends_s))

@@ -90,21 +90,11 @@ def test_a_read_of_a_committed_value_that_returns_another_is_wrong(tmp_path: Pat
 
 def test_a_value_first_read_while_a_final_read_is_under_way_may_be_missing_from_it(tmp_path: Path) -> None:
     story = good()
-    story.create(9, at=7.9, type="info")
+    story.create(9, at=4.9, type="info")
     story.add(3, "invoke", "read-all", at=8.4, server="n1")
     story.add(4, "ok", "read", [9, 9], at=8.5, server="n2")
     story.add(3, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
     assert story.check(tmp_path).valid is True
-
-
-@pytest.mark.parametrize(
-    ("refused", "reasons"), [(35, []), (36, ["durability: only 4 of 41 writes were acknowledged"])]
-)
-def test_a_tenth_of_the_writes_has_to_be_acknowledged(refused: int, reasons: list[str], tmp_path: Path) -> None:
-    story = good()
-    for n in range(refused):
-        story.create(100 + n, at=3.1 + n / 50, type="fail")
-    assert [reason.message for reason in story.check(tmp_path).unknown if reason.code == "few-writes"] == reasons
 
 
 @pytest.mark.parametrize(

@@ -49,6 +49,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
             "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "excused": 0.0, "unobserved": 0.0},
         },
         "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
+        "availability": {"bound_s": 5.2, "longest_gap_s": 2.01},
         "gray-failures": {"bound_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
     }
 

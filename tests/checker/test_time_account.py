@@ -417,7 +417,7 @@ def isolated(cut_s: float, leads_s: float | None, **run: Any) -> Story:
 def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, status: str, tmp_path: Path) -> None:
     verdict = judged(isolated(1, leads_s), tmp_path, epoch=3)
     assert (verdict.valid, status_of(verdict, "stepping-down")) == (True, status)
-    assert ("Not tested: gray-failures, stepping-down." in verdict.summary) is (leads_s is None)
+    assert ("Not tested: gray-failures, stepping-down," in verdict.summary) is (leads_s is None)
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ import onethrone.checker.fault_effects
 import onethrone.checker.forgetting.judge
 import onethrone.checker.intervals
 import onethrone.checker.majority
+import onethrone.checker.promises.availability
 import onethrone.checker.promises.convergence
 import onethrone.checker.promises.durability
 import onethrone.checker.promises.epochs
@@ -51,7 +52,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
         "Valid: 2 epochs had one leader each, every healthy majority had a leader within the bound of 3.2 s, and none "
         "of 4 acknowledged values was lost (4 met a fault), under 2 verified faults of 2 kinds. "
         "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms. "
-        "Boot, until the first leader: 450 ms. Not tested: gray-failures. "
+        "Boot, until the first leader: 450 ms. Not tested: gray-failures, availability. "
         "Could not be tested: the promises linearizable-reads, votes and stored."
     )
 
@@ -245,6 +246,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         "may_have_quorum",
         lambda *_: True,
     ),
+    "bad-leader-refuses-every-write": (onethrone.checker.promises.availability.Availability, "_judge", nothing),
     "bad-deaf-leader-stays": (
         onethrone.checker.fault_effects.Effects,
         "cut_links",

@@ -104,7 +104,7 @@ def check_clients(ops: Sequence[Op], hosts: Sequence[str]) -> Iterator[Finding]:
     acknowledged: set[int] = set()
     outcomes: dict[str, list[Op]] = {"create": [], "written": [], "unwritten": [], "pending": [], "read-all": []}
     kinds: dict[object, str] = {}
-    for op in (op for op in ops if type(op.process) is int):
+    for op in (op for op in ops if type(op.process) is int and op.f != "connect"):
         if op.type != "invoke":
             outcomes.setdefault(kinds.get(op.process, ""), []).append(op)
             if (op.f, op.type) == ("create", "ok"):

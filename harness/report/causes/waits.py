@@ -1,4 +1,4 @@
-"""The causes of a missed bound: a healthy majority without a leader, and a leader without a quorum.
+"""The causes of a missed bound: a healthy majority without a leader or a write, and a leader without a quorum.
 
 No fault is to blame while the majority is healthy: that is the promise.  So the story says which fault began the
 trouble, what it left behind when it ended, and what the servers that had no leader were doing.
@@ -15,6 +15,7 @@ from onethrone.checker.results import Violation
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import (
+    QUOTE_MAX,
     Diagnosis,
     StoryLine,
     departure_line,
@@ -26,7 +27,7 @@ from onethrone.harness.report.causes.lines import (
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, settled
 from onethrone.harness.report.election_text import describe_activity
 from onethrone.harness.report.faults import fault_noun
-from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.formatting import duration, truncate
 from onethrone.harness.report.outages import Activity
 from onethrone.nemesis.formatting import join_names
 
@@ -150,7 +151,37 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
         _ending(group, violation, until, _op_near(proof, until)),
         *known[1:],
     ]
-    return Diagnosis(wait.why(healed), lines, (since, until), bool(wait.backoff_ns), wait.stuck)
+    why = wait.why(healed)
+    if brief := int(violation.numbers.get("brief_leaders", 0)):
+        elected = f"{join_names(violation.servers)} elected a {group.words.leader} {plural(brief, 'time')}"
+        why = f"{elected}, but it fell at once"
+    return Diagnosis(why, lines, (since, until), bool(wait.backoff_ns and not brief), wait.stuck)
+
+
+def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
+    """A healthy majority that acknowledged no write.  The proof has the first try, the last, and the usual error."""
+    if violation.since is None or violation.until is None:
+        return None
+    since, until, hosts = violation.since, violation.until, join_names(violation.servers)
+    errors = Counter(op.error for op in proof if op.error)
+    error = "".join(f' with "{truncate(text, QUOTE_MAX)}"' for text, _ in errors.most_common(1))
+    leaders = _Wait(group, violation, since).leaders
+    roles = f"{leaders[0]} was the {group.words.leader}" if len(leaders) == 1 else f"{hosts} could reach each other"
+    first, last = proof[0], proof[-1]
+    absent = [host for host in group.voters if host not in violation.servers]
+    hits = [hit for host in absent for hit in group.hits(host, violation.time, violation.time)]
+    lines = [
+        StoryLine(violation.time, f"The bound of {_bound(violation)} runs out; {hosts} are a healthy majority"),
+        StoryLine(since, f"From here on, no write succeeds. {_describe_try(first)}", first.index, first.server),
+        *map(fault_line, hits[:1]),
+        StoryLine(until, f"The last try, {duration(until - since)} later. {_describe_try(last)}", last.index),
+    ]
+    return Diagnosis(f"{roles}, but the clients' tries failed{error}", lines, (since, until), servers=leaders)
+
+
+def _describe_try(op: Op) -> str:
+    what = f"A connection to {op.server}" if op.f == "connect" else f"A write through {op.server}"
+    return f'{what} fails: "{truncate(op.error, QUOTE_MAX)}"' if op.error else f"{what} fails"
 
 
 def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:

@@ -91,12 +91,10 @@ def durability(case: Case) -> str:
         if f == "read-all" and final:
             read_at_the_end.add(op["server"])
             showing += [op] if then - returned else []
-    invoked_creates = [op for op in case.ops if is_client(op) and (op["f"], op["type"]) == ("create", "invoke")]
     may_refuse = len(read_at_the_end) == 1 and fields_of(case.ops[0]).get("leader_reads")
     refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
     everybody = set(case.ensemble.voters) <= read_at_the_end | refusing | (
         case.snapshots[-1].absent if case.ensemble.followers_report else set()
     )
-    enough = acknowledged and 10 * len(acknowledged) >= len(invoked_creates)
-    verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (enough and everybody))
+    verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and everybody))
     return NOT_TESTED if verdict == VALID and not exposed_writes(case) else verdict

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.checker.referee import client_reads, client_values, exits, lease_safety, liveness, safety
+from tests.checker.referee import availability, client_reads, client_values, exits, lease_safety, liveness, safety
 from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee.cluster import Value, in_order, read
 from tests.checker.referee.lease_case import Judgment, LeaseCase
@@ -28,6 +28,7 @@ JUDGES = {
     "convergence": liveness.convergence,
     "gray-failures": liveness.gray_failures,
     "stepping-down": liveness.stepping_down,
+    "availability": availability.availability,
 }
 PROMISES = (*JUDGES, "no-crash")
 JUDGED = (*PROMISES, "verdict")
@@ -90,7 +91,7 @@ class Trial:
         if "best-history" in unjudged:
             unjudged |= {"leader-history", "durability"}
         if "convergence" in unjudged:
-            unjudged.add("gray-failures")
+            unjudged |= {"gray-failures", "availability"}
         judged = {
             name: verdict for name, verdict in by_promise.items() if name not in unjudged and verdict != NOT_JUDGED
         }

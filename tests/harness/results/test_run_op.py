@@ -110,7 +110,7 @@ def test_without_clients_durability_is_not_judged() -> None:
         PromiseClaim("stepping-down", "reported", 2.0, why="it never does"),
     ]
     value = run_value("x", 0, system, THREE)
-    assert value["unjudged"] == ["stepping-down", "durability"]
+    assert value["unjudged"] == ["stepping-down", "durability", "availability"]
     assert value["why"]["durability"] == "claimless has no client that could write and read"
     assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 1.0}
 

@@ -45,9 +45,10 @@ def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_prom
     correct = case.run(bug="")
     assert correct.broken == []
     assert correct.failures == []
-    # Of a run without any fault, or one that ends before it can elect after its last fault, nothing more is known.
+    # Of a run without any fault, or one that ends before it can elect or write after its last fault, no more is known.
     too_short = {NO_FAULT} if not case.schedule.faults else TOO_SHORT
-    assert correct.valid is True or {*correct.verdict.reasons} <= too_short
+    reasons = [one for one in correct.verdict.unknown if (one.promise, one.code) != ("availability", "no-recovery")]
+    assert {reason.message for reason in reasons} <= too_short
 
 
 def test_every_bug_has_a_saved_case() -> None:
@@ -61,7 +62,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
     judged = catalog.promises_of(AMONG_SERVERS)
-    assert promises == {catalog.claimed_as(name) for name, promise in judged.items() if not promise.opt_in}
+    assert promises == {name for name, promise in judged.items() if not promise.opt_in} - {"gray-failures"}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:

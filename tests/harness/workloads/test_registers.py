@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, Writer, read
-from onethrone.harness import UsageError
+from onethrone.harness import ConnectionLost, ConnectionRefused, UsageError
 from onethrone.harness.workloads import registers
 from onethrone.harness.workloads.interface import ClientNotStarted, Connect
 from onethrone.harness.workloads.registers import UnusableClients, Workload
@@ -223,3 +223,30 @@ def test_a_read_outlasts_its_deadline_only_at_a_paused_server(tmp_path: Path) ->
         until(lambda: len(ops_of(tmp_path, "read", "info", "n3")) > 3)
         assert ops_of(tmp_path, "read", "info", "n2") == []
     assert ops_of(tmp_path, "read", "info", "n3")[0].error == "no answer in time"
+
+
+@pytest.mark.parametrize(
+    ("error", "is_a_try"),
+    [
+        (ConnectionRefused("n1", "nothing listens"), True),
+        (TimeoutError(), True),
+        (ConnectionLost("n1", "SSH broke"), False),
+        (ClientNotStarted("no such program"), False),
+    ],
+)
+def test_a_connection_that_fails_is_recorded_unless_we_are_to_blame(
+    error: Exception, is_a_try: bool, tmp_path: Path
+) -> None:
+    attempts = []
+
+    def connecting() -> None:
+        attempts.append(error)
+        raise error
+
+    with Writer(tmp_path / "history.jsonl") as history:
+        work = workload(Kept(connecting=connecting), history)
+        work.start()
+        until(lambda: len(attempts) > 6)
+        assert work.stop()
+    ops = {(op.f, op.type, bool(op.error)) for op in read(tmp_path / "history.jsonl")}
+    assert ops == ({("connect", "invoke", False), ("connect", "fail", True)} if is_a_try else set())

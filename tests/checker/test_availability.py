@@ -1,0 +1,190 @@
+"""`availability`: each condition has a case that it convicts, and one that it must not.
+
+The bound is 5.2 s here: 3.2 s of `convergence`, and the clients' timeout of 2 s.  Tries may be 2 s apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.results import Result
+from onethrone.checker.verdict import Verdict
+from tests.checker.story import Story, cut
+
+FULL = "database space exceeded"
+
+
+def serving(gap: tuple[float, float] = (0, 0), **run: Any) -> Story:
+    """n3 leads for 40 s, and a write succeeds every 0.5 s outside the gap.  Recovery begins at 30 and 35 s."""
+    story = Story(3, **{"client_timeout_s": 2} | run)
+    story.elect("n3", epoch=1, at=0.5)
+    story.phase("storm", at=1)
+    story.fault("f0", "partition", cut("n1", "n2 n3"), begin=1.1, end=1.2)
+    values = [value for value in range(2, 80) if not gap[0] < value / 2 < gap[1]]
+    for value in values:
+        story.create(value, at=value / 2, server="n3")
+    for phase, at in (("majority", 30), ("everyone", 35), ("end", 40)):
+        story.phase(phase, at=at)
+    for host in story.hosts:
+        story.read_all(host, [[value, value] for value in values], at=40.1)
+    story.end(at=41)
+    return story
+
+
+def refuse(story: Story, times: Sequence[float], server: str = "n1", took_s: float = 0.01) -> Story:
+    for at in times:
+        value = 1000 + len(story.entries)
+        story.add(value, "invoke", "create", value, at=at, server=server)
+        story.add(value, "fail", "create", value, at=at + took_s, server=server, error=FULL)
+    return story
+
+
+def refusing(server: str = "n1", **run: Any) -> Story:
+    """No write succeeds from 10 to 20 s, and clients try every second."""
+    return refuse(serving((10, 20), **run), range(11, 20), server)
+
+
+def availability(verdict: Verdict) -> Result:
+    return next(result for result in verdict.results if result.name == "availability")
+
+
+def outcome(story: Story, folder: Path) -> tuple[str, list[str]]:
+    result = availability(story.check(folder))
+    return result.status, [reason.code for reason in result.unknown]
+
+
+def test_a_cluster_that_serves_is_valid(tmp_path: Path) -> None:
+    verdict = serving().check(tmp_path)
+    assert (verdict.valid, availability(verdict).status) == (True, "valid")
+
+
+def test_a_leader_that_refuses_every_write_is_convicted_and_its_error_is_quoted(tmp_path: Path) -> None:
+    story = refusing()
+    story.fault("small", "loss", [{"degraded": {"n1": ["n2"]}}], begin=12, end=19, size={"loss": 0.0001})
+    verdict = story.check(tmp_path)
+    (violation,) = verdict.violations
+    assert (violation.since, violation.time, violation.until) == (11 * 10**9, 17_200_000_000, 19_010_000_000)
+    assert [fault["fault"] for fault in violation.faults] == ["small"]
+    assert verdict.summary.startswith("Invalid: No write succeeded for 8.0 s with a healthy majority. Broken: avail")
+    assert f"clients got '{FULL}' (9 times)" in verdict.summary
+
+
+@pytest.mark.parametrize(("until_s", "status"), [(15.0, "valid"), (15.5, "invalid")])
+def test_the_bound_includes_the_timeout_of_the_clients(until_s: float, status: str, tmp_path: Path) -> None:
+    story = refuse(serving((10, until_s)), [10.1, 12, 14, until_s - 0.1])
+    assert outcome(story, tmp_path) == (status, [])
+
+
+def test_a_connection_that_fails_is_a_try(tmp_path: Path) -> None:
+    story = serving((10, 20))
+    for at in range(11, 20):
+        story.add(7, "invoke", "connect", at=at, server="n1")
+        story.add(7, "fail", "connect", at=at + 0.01, server="n1", error="refused")
+    verdict = story.check(tmp_path)
+    assert (verdict.broken, verdict.counts["unknown_f"]) == (["availability"], {})
+
+
+@pytest.mark.parametrize("times", [[], [11, 19], [11, 12, 13, 16, 17, 18, 19]])
+def test_clients_that_did_not_try_all_along_neither_accuse_nor_acquit(times: list[float], tmp_path: Path) -> None:
+    assert outcome(refuse(serving((10, 20)), times), tmp_path) == ("unknown", ["few-tries"])
+
+
+@pytest.mark.parametrize(("took_s", "status"), [(2.1, "invalid"), (4.5, "unknown")])
+def test_a_client_that_stood_still_accuses_nobody(took_s: float, status: str, tmp_path: Path) -> None:
+    assert outcome(refuse(serving((10, 25)), range(11, 20, 2), took_s=took_s), tmp_path)[0] == status
+
+
+@pytest.mark.parametrize(("late_s", "status"), [(0.1, "invalid"), (1, "valid")])
+def test_only_a_stall_of_a_server_restarts_the_clock(late_s: float, status: str, tmp_path: Path) -> None:
+    story = refusing()
+    story.add("n3", "info", "starved", {"late_ns": round(late_s * 1e9)}, at=14.5)
+    story.add("n3", "info", "recovered", {}, at=15.5)
+    assert outcome(story, tmp_path)[0] == status
+
+
+@pytest.mark.parametrize(
+    ("cut_off", "server", "status"), [("n1", "n1", "unknown"), ("n1", "n2", "invalid"), ("n3", "n1", "valid")]
+)
+@pytest.mark.parametrize("is_old", [False, True])
+def test_clients_that_a_fault_hinders_accuse_nobody(
+    cut_off: str, server: str, status: str, is_old: bool, tmp_path: Path
+) -> None:
+    story = refusing(server, client_timeout_s=None if is_old else 2)
+    story.fault("f1", "cut-clients", [], begin=9, end=19.5, hosts=[cut_off], cuts_clients=None if is_old else True)
+    assert outcome(story, tmp_path)[0] == status
+
+
+@pytest.mark.parametrize(("server", "status"), [("n1", "unknown"), ("n3", "invalid")])
+def test_where_followers_may_refuse_only_tries_at_the_leader_convict(server: str, status: str, tmp_path: Path) -> None:
+    assert outcome(refusing(server, leader_reads=True), tmp_path)[0] == status
+
+
+@pytest.mark.parametrize("effects", [cut("n1", "n2 n3"), [{"disk": ["n1"]}]], ids=["cut", "gray"])
+@pytest.mark.parametrize(("server", "status"), [("n1", "unknown"), ("n2", "invalid")])
+def test_only_tries_through_the_majority_convict(effects: Any, server: str, status: str, tmp_path: Path) -> None:
+    story = refusing(server, known_limits=[])
+    story.fault("f1", "fault", effects, begin=9, end=21, hosts=["n1"])
+    assert outcome(story, tmp_path)[0] == status
+
+
+def test_a_known_limit_covers_it(tmp_path: Path) -> None:
+    story = refusing("n2", known_limits=[{"kind": "disk-slow", "role": "follower"}])
+    story.fault("f1", "disk-slow", [{"disk": ["n1"]}], begin=9, end=21, hosts=["n1"])
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, [outage.code for outage in verdict.known_limits]) == (True, ["not-serving"])
+
+
+def test_a_write_through_any_server_ends_the_wait(tmp_path: Path) -> None:
+    story = refuse(serving((10, 19.5)), range(11, 19), "n2")
+    story.fault("f1", "disk-slow", [{"disk": ["n1"]}], begin=9, end=21, hosts=["n1"])
+    story.create(500, at=14.7, server="n1")
+    assert outcome(story, tmp_path) == ("valid", [])
+
+
+@pytest.mark.parametrize(("answer", "status"), [("ok", "valid"), ("fail", "invalid"), ("info", "unknown")])
+def test_only_a_verified_fault_explains_a_gap(answer: str, status: str, tmp_path: Path) -> None:
+    story, value = refusing(), {"fault": "f1", "step": "start", "effects": cut("n1", "n2", "n3")}
+    story.add("nemesis", "invoke", "partition", value, at=14)
+    story.add("nemesis", answer, "partition", value | {"evidence": {"n1": {"rules": 2}}}, at=14.1)
+    for kind in ("invoke", "ok") if answer != "fail" else ():
+        story.add("nemesis", kind, "partition", value | {"step": "stop"}, at=19.9)
+    assert outcome(story, tmp_path)[0] == status
+
+
+def test_a_run_in_which_no_write_succeeded_accuses_nobody(tmp_path: Path) -> None:
+    verdict = refuse(serving((0, 99)), range(1, 40)).check(tmp_path)
+    assert verdict.summary.startswith(f"Unknown: durability: no write was acknowledged; clients got '{FULL}'")
+
+
+@pytest.mark.parametrize(("elected_s", "broken"), [(19, ["convergence"]), (13.5, ["convergence", "availability"])])
+def test_an_outage_without_a_leader_is_one_finding(elected_s: float, broken: list[str], tmp_path: Path) -> None:
+    story = refusing()
+    for host in story.hosts:
+        story.state(host, at=10.1)
+    story.elect("n3", epoch=2, at=elected_s)
+    assert story.check(tmp_path).broken == broken
+
+
+@pytest.mark.parametrize(("gap", "phase"), [((31, 36), "majority"), ((37, 99), "full")])
+def test_each_recovery_phase_ends_with_a_write(gap: tuple[float, float], phase: str, tmp_path: Path) -> None:
+    story = refuse(serving(gap), [gap[0] + 2.5])
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=29, end=35.1)
+    (reason,) = story.check(tmp_path).reasons
+    assert reason.startswith(f"availability: {phase} recovery did not end with an acknowledged write")
+
+
+@pytest.mark.parametrize(("times", "status"), [([], "not tested"), ([11, 19], "unknown"), (range(11, 20), "invalid")])
+def test_an_older_history_is_judged_by_the_tries_that_it_has(times: list[float], status: str, tmp_path: Path) -> None:
+    assert outcome(refuse(serving((10, 20), client_timeout_s=None), times), tmp_path)[0] == status
+
+
+def test_clients_that_stopped_for_the_final_reads_of_a_checkpoint_leave_no_gap(tmp_path: Path) -> None:
+    story = serving((10, 20))
+    story.phase("everyone", at=9)
+    story.read_all("n1", [[2, 20]], at=10.1)
+    story.phase("storm", at=19)
+    assert outcome(story, tmp_path) == ("valid", [])
