@@ -284,8 +284,8 @@ class ServerProcess:
         return [process.pid for process in self.family.members()]
 
     def _spared(self) -> dict[str, list[int]]:
-        """For the evidence of a fault: the daemons that a candidate has left running."""
-        daemons = self.family.daemons() if self._terminal is not None else []
+        """For the evidence of a fault: the daemons that a candidate has left running, in this life or before."""
+        daemons = [pid for life in self.lives for pid in life.daemons()] if self._terminal is not None else []
         return {"daemons": daemons} if daemons else {}
 
     def _states(self) -> list[str]:
