@@ -33,6 +33,11 @@ class Findings:
         self._is_liveness = promise.category == "liveness"
         self._gaps = {**facts.impaired, **facts.gaps} if self._is_liveness else facts.gaps
 
+    @property
+    def has_violations(self) -> bool:
+        """Whether an accusation stands."""
+        return bool(self._violations.count)
+
     def describe(
         self,
         kind: ViolationType,

@@ -137,7 +137,8 @@ def judge(record: LeaseRecord, facts: RunFacts) -> Result:
             findings.accuse(violation, judgment.doubt)
         elif findings.excuse(violation, stalls.doubt(overlap, judgment)):
             limits_ns.append(overlap.until - overlap.since)
-    for reason in () if turns else (*_doubts(leaderships), *_doubts_about_late_acts(record, excuses)):
+    late_acts = () if findings.has_violations else _doubts_about_late_acts(record, excuses)
+    for reason in () if turns else (*_doubts(leaderships), *late_acts):
         findings.doubt(reason)
     stats = {
         "acts": sum(1 + act.value.folded for leadership in leaderships for act in leadership.acts),

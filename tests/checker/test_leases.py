@@ -207,6 +207,13 @@ def test_an_act_after_the_successor_has_gone_is_late_only_without_a_new_lead(
     assert judge(story.finish(60)) == expected
 
 
+def test_a_proven_overlap_leaves_no_doubt_about_its_last_act(tmp_path: Path) -> None:
+    story = handover(stops_at=25)
+    story.acts("n2", 28, 28)
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, verdict.unknown) == (False, [])
+
+
 def test_a_late_act_is_named(tmp_path: Path) -> None:
     story = handover()
     story.acts("n2", 70, 70)
