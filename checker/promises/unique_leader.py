@@ -70,6 +70,9 @@ class UniqueLeader:
     def feed(self, op: Op) -> None:
         """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
+        is_watched = host in self._resumable or host in self.leads or self._inferring or self._appointed is not None
+        if not is_watched and type(value) is State and not value.established:  # most states
+            return
         if host in self._resumable and (type(value) is not State or _highest_epoch(value) > self._resumable[host]):
             del self._resumable[host]
             self._left_by[host] = op
