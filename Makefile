@@ -122,7 +122,7 @@ wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinar
 bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
 	$(PYTEST) -m benchmark -s tests/benchmarks
 
-gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (25 minutes)
+gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (45 minutes)
 	$(BIN)/python -m tests.benchmarks.gray
 
 pace: host-packages test-packages ## Elections a minute, beside those of the command in OLD (20 minutes, on a quiet machine)

@@ -3,9 +3,8 @@
     make gray
     python -m tests.benchmarks.gray --system etcd/pre_vote=true
 
-One run on `lab:3` holds each fault for one and a half times the system's bound, and lets the cluster converge in
-between.  A system *survives* a fault if no violation and no known limit names it.  Each cell also has the longest time
-without an acknowledged write while the fault lasted.
+Each cell is one run on `lab:3`, which holds one fault for a little over one and a half times the system's bound.  If no
+promise breaks meanwhile, the cell has the longest time without an acknowledged write, and any that broke afterwards.
 """
 
 from __future__ import annotations
@@ -19,8 +18,7 @@ import click
 
 import onethrone
 from onethrone.checker.history import read
-from onethrone.checker.verdict import check
-from onethrone.harness.plan.schema import Plan, host_names, system_of
+from onethrone.harness.plan.schema import host_names, system_of
 from onethrone.harness.runs.options import plan_of
 
 SYSTEMS = (
@@ -47,35 +45,26 @@ FAULTS: dict[str, dict[str, Any]] = {
 }
 
 
-def schedule_for(plan: Plan) -> list[dict[str, Any]]:
-    """The faults that the plan's system can have.  Each is named after its place in `FAULTS`."""
-    system = system_of(plan)
-    profile, refused = system.profile(), system.server(host_names(plan)[0]).unsupported_faults
+def try_fault(system: str, fault: dict[str, Any], results: Path) -> str:
+    """Runs one fault against a system, and returns its cell of the table."""
+    with ExitStack() as resources:
+        plan, _ = plan_of({"system": system, "hosts": "lab:3"}, resources, dry_run=True)
+    profile, server = system_of(plan).profile(), system_of(plan).server(host_names(plan)[0])
+    if fault["kind"] in server.unsupported_faults:
+        return "refused"
     bound_s = next(claim.bound_s for claim in profile.claims if claim.promise == "convergence")
-    port = next(port.number for port in profile.ports if port.peers)
-    return [
-        {"id": f"g{n}", "for": 1.5 * bound_s + 3, **fault, **({"port": port} if fault["kind"] == "cut-port" else {})}
-        for n, fault in enumerate(FAULTS.values())
-        if fault["kind"] not in refused
-    ]
-
-
-def cells(folder: Path) -> list[str]:
-    """What the run in this folder shows of each of `FAULTS`."""
-    verdict, ops = check(folder), list(read(folder))
-    writes = [op.time for op in ops if (op.f, op.type) == ("create", "ok")]
-    row = []
-    for name in (f"g{n}" for n in range(len(FAULTS))):
-        steps = [op.time for op in ops if op.process == "nemesis" and op.type == "ok" and op.value["fault"] == name]
-        if len(steps) != 2:
-            row.append("-")
-            continue
-        times = [steps[0], *(time for time in writes if steps[0] < time < steps[1]), steps[1]]
-        gap_s = max(later - earlier for earlier, later in pairwise(times)) / 1e9
-        outages = [one for one in (*verdict.violations, *verdict.known_limits) if steps[0] <= one.time <= steps[1]]
-        broken = sorted({outage.promise for outage in outages})
-        row.append(f"**no** ({', '.join(broken)})" if broken else f"yes, {gap_s:.1f} s")
-    return row
+    port = {"port": next(port.number for port in profile.ports if port.peers)} if fault["kind"] == "cut-port" else {}
+    run = onethrone.run(system, hosts="lab:3", schedule=[fault | port | {"for": 1.5 * bound_s + 3}], results=results)
+    click.echo(f"{run.folder}: {fault}: {run.summary}\n")
+    ops = list(read(run.folder))
+    start, stop = (op.time for op in ops if op.process == "nemesis" and op.type == "ok")
+    writes = [op.time for op in ops if (op.f, op.type) == ("create", "ok") and start < op.time < stop]
+    gap_s = max(later - earlier for earlier, later in pairwise([start, *writes, stop])) / 1e9
+    violations = [*run.verdict.violations, *run.verdict.known_limits]
+    if during := sorted({violation.promise for violation in violations if violation.time <= stop}):
+        return f"**no**: {', '.join(during)}"
+    after = f"; then {', '.join(run.verdict.broken)}" if violations else "" if run.valid else "; unknown"
+    return f"{gap_s:.1f} s{after}"
 
 
 @click.command()
@@ -83,14 +72,8 @@ def cells(folder: Path) -> list[str]:
 @click.option("--results", type=Path, default=Path("build/gray"))
 def main(systems: tuple[str, ...], results: Path) -> None:
     """Runs every gray fault against each system, and prints a table in Markdown."""
-    columns = []
-    for system in systems:
-        with ExitStack() as resources:
-            plan, _ = plan_of({"system": system, "hosts": "lab:3"}, resources, dry_run=True)
-        run = onethrone.run(system, hosts="lab:3", schedule=schedule_for(plan), results=results)
-        click.echo(f"{run.folder}: {run.summary}\n")
-        columns.append(cells(run.folder))
-    for row in [["fault", *systems], ["---"] * (len(systems) + 1), *zip(FAULTS, *columns, strict=True)]:
+    rows = [[name, *(try_fault(system, fault, results) for system in systems)] for name, fault in FAULTS.items()]
+    for row in [["fault", *systems], ["---"] * (len(systems) + 1), *rows]:
         click.echo(f"| {' | '.join(row)} |")
 
 
