@@ -6,7 +6,7 @@ the whole history.
 
 A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
 without a quorum, or a server boots or has yet to rejoin after a data fault.  Or a majority that has a leader has not
-acknowledged a write: none at all although clients have tried, or in a recovery phase none for half their timeout.
+acknowledged a write: none at all although clients have tried, or in a recovery phase none lately.
 Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
 stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
 
@@ -199,7 +199,7 @@ class ConvergenceWatch:
         if not (window.connected and self._tried_ns and is_written and is_claimed and cluster.has_leader()):
             return False
         if cluster.fault_state.phase in RECOVERY_PHASES:
-            return cluster.writes.last < max(window.since, now_ns - group.availability.timeout_ns // 2)
+            return cluster.writes.last < max(window.since, now_ns - group.availability.recent_ns // 2)
         servers = cluster.effects.hosts_in(window.situations[-1].servers)
         tried = any(self._tried_ns.get(server, -FOREVER) >= window.since for server in servers)
         return tried and -FOREVER < cluster.writes.last < window.since

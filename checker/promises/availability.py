@@ -45,6 +45,9 @@ from onethrone.checker.time_account import SPANS_MAX, WaitingStretch
 
 RECOVERY_NAMES: Final = {"majority": "majority recovery", "everyone": "full recovery"}
 
+RECENT_NS: Final = 2_000_000_000
+"""A write this long before the end of a recovery phase counts, even if the clients' timeout is shorter."""
+
 ERRORS_MAX: Final = 100
 """Maximum number of different errors that are counted in a gap."""
 ERROR_CHARS: Final = 200
@@ -157,6 +160,8 @@ class Availability:
         self.cluster = cluster
         self.timeout_ns = cluster.run.client_timeout_ns
         self.bound_ns = bound_ns(cluster.run) + self.timeout_ns
+        self.recent_ns = max(self.timeout_ns, RECENT_NS)
+        """A recovery phase needs a write within this time of its end."""
         self.window = ServingWindow(None, -FOREVER)
         self.violations = Violations(PROMISE.name)
         self._gaps: list[Gap] = []
@@ -288,14 +293,14 @@ class Availability:
                 self._judge(gap, first, last)
 
     def _last_gap(self, recovery: Recovery) -> Gap | None:
-        """Sets and returns `recovery.gap`: no write came in its last timeout, nor later in the same window."""
+        """Sets and returns `recovery.gap`: no write came shortly before its end, nor later in the same window."""
         window, writes = recovery.window, self.cluster.writes
         if window is None:
             return None
         loads = writes.loads(window.since, window.until)
         loads = [load for load in loads if load[0] < recovery.until]
         start, stop = loads[-1] if loads else (window.until, window.until)
-        since = max(start, min(stop, recovery.until) - self.timeout_ns)
+        since = max(start, min(stop, recovery.until) - self.recent_ns)
         if not writes.served(since, stop):
             recovery.gap = Gap(window, since, stop)
             recovery.served = writes.served(max(start, min(since, recovery.since)), stop)

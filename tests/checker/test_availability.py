@@ -188,3 +188,7 @@ def test_clients_that_stopped_for_the_final_reads_of_a_checkpoint_leave_no_gap(t
     story.read_all("n1", [[2, 20]], at=10.1)
     story.phase("storm", at=19)
     assert outcome(story, tmp_path) == ("valid", [])
+
+
+def test_a_short_timeout_does_not_make_a_hiccup_a_missing_recovery(tmp_path: Path) -> None:
+    assert outcome(refuse(serving(client_timeout_s=0.1), [39.92]), tmp_path) == ("valid", [])

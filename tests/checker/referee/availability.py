@@ -188,7 +188,7 @@ class Service:
         window, end = windows[-1], self.greatest[over] if over < len(ops) else FOREVER
         loads = [load for load in self.under_load(window.time) if load[0] < end]
         start, stop = loads[-1] if loads else (window.time[1], window.time[1])
-        since = max(start, min(stop, end) - self.timeout)
+        since = max(start, min(stop, end) - max(self.timeout, 2 * 10**9))
         if self.served(since, stop):
             return "served"
         if self.failures(window, (since, stop)):
