@@ -169,7 +169,7 @@ def test_without_a_healthy_fully_connected_majority_nothing_is_promised(tmp_path
     (story := outage(servers=5)).fault("f1", "partition", [{"drops": ring}], 2.0, 29.0)
     verdict = story.check(tmp_path)
     assert (verdict.valid, gray(verdict).status) == (True, "not tested")
-    assert verdict.longest.leaderless_s > 26
+    assert (verdict.longest.leaderless_s or 0) > 26
 
 
 def test_any_leader_with_a_quorum_will_do_even_a_gray_one(tmp_path: Path) -> None:
