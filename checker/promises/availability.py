@@ -34,7 +34,7 @@ from onethrone.checker.excuses import Excuse, waits
 from onethrone.checker.gray_faults import GrayFault, apply_limits, describe, with_gray
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
-from onethrone.checker.majority import NO_MAJORITY, Conditions
+from onethrone.checker.majority import NO_MAJORITY, Conditions, GroupHealth
 from onethrone.checker.plural import plural
 from onethrone.checker.promises import gray_failures
 from onethrone.checker.promises.convergence import Convergence, bound_ns
@@ -113,7 +113,9 @@ class Gap:
         if not self.since <= attempt.since < self.until:
             return
         window, error = self.window, (attempt.op.error or "")[:ERROR_CHARS]
-        counts = server & window.situation_at(attempt.since).servers & window.situation_at(attempt.until).servers
+        counts = server & window.connected and (
+            server & window.situation_at(attempt.since).servers & window.situation_at(attempt.until).servers
+        )
         if attempt.until <= self.until and (counts or attempt.op.f == "create"):
             self.last_failure = max(self.last_failure, attempt.since)
         if not counts or attempt.stalled:
@@ -174,7 +176,7 @@ class Availability:
         self._events = -1
         """`ClusterState.events` when an `invoke` interrupted the window; it goes on if that step fails."""
         self._follows_leaders = cluster.run.leader_reads
-        self._revision = -1
+        self._health: GroupHealth | None = None
         self._convicted: list[Excuse] = []
         self._must_try = cluster.run.client_timeout_s is not None
         """Whether the clients try all the time.  Those of earlier versions did not record failed connections."""
@@ -188,14 +190,14 @@ class Availability:
             self._note_fault(op, value)
         elif type(value) is Phase:
             self._note_phase(value.phase)
-        elif cluster.revision == self._revision and not self._follows_leaders:
+        elif cluster.health is self._health and not self._follows_leaders and self.window.until == FOREVER:
             return
-        self._revision = cluster.revision
+        self._health = cluster.health
         conditions, servers = self._conditions()
         window = self.window
         if conditions != window.conditions or window.until != FOREVER:
             window = self._next_window(op, conditions)
-        if window.conditions is None or window.until != FOREVER:
+        if not window.connected or window.until != FOREVER:
             return
         situations, faults = window.situations, cluster.active_faults()
         is_new = not situations or situations[-1].servers != servers or situations[-1].faults is not faults
@@ -203,13 +205,13 @@ class Availability:
             situations.append(Situation(cluster.now, servers if len(situations) < CHANGES_MAX else 0, faults))
         if cluster.health.gray_majority is not None:
             window.gray |= cluster.gray_faults()
-        if self._recovery is not None and window.connected:
+        if self._recovery is not None:
             self._recovery.window = window
 
     def _note_fault(self, op: Op, value: FaultOp) -> None:
         if (op.type, value.step) in (("ok", "stop"), ("fail", "start")):
             self._cut_off.pop(value.fault, None)
-        elif value.step == "start" and (value.cuts_clients or not (self._must_try or value.effects_after)):
+        elif (value.cuts_clients or not (self._must_try or value.effects_after)) and value.step == "start":
             down = self.cluster.effects.down  # earlier versions only show that such a fault has no effects
             self._cut_off[value.fault] = sum({down.get(host, 0) for host in value.hosts})
         self._follows_leaders = self.cluster.run.leader_reads or bool(self._cut_off)
@@ -258,7 +260,7 @@ class Availability:
 
     def _find_gaps(self, window: ServingWindow) -> None:
         writes = self.cluster.writes
-        if window.conditions is None:
+        if window.conditions is None or window.until - window.since <= min(self._longest_ns, self.bound_ns):
             return
         for load in writes.loads(window.since, min(window.until, self.cluster.horizon)):
             for since, until in writes.gaps(*load):
