@@ -165,12 +165,11 @@ def summarize(
         held = _describe_held(summaries)
         opening = "The claimed promises held" if unclaimed else "Otherwise" if outages else "Valid"
         head = _summarize_valid(opening, held, facts)
-    untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [promise.remark(summary) for promise, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts.append(_describe_own(results))
-    parts += [untested and f"Not tested: {untested}.", untestable.sentence]
+    parts += [describe_untested(results.values()), untestable.sentence]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
@@ -180,7 +179,7 @@ def summarize(
         else:
             parts.append(f"Also, {broken}: {first}")
     if outages:
-        head = _with_known_limits(head, valid, outages, results, words)
+        head = _with_known_limits(head, valid, results.values(), words)
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
     return append_sentences(head, *parts)._replace(details=details)
 
@@ -191,14 +190,25 @@ def known_limits(results: Collection[Result]) -> list[Violation]:
     return sorted(outages, key=lambda outage: -outage.numbers.get("duration_s", 0))
 
 
-def _with_known_limits(
-    head: Summary, valid: Valid, outages: Sequence[Violation], results: Mapping[str, Result], words: Vocabulary
-) -> Summary:
-    """A known limit stands in the first line.  If nothing is worse, it is the headline."""
-    worst = outages[0]
-    damage = catalog.violation_types()[worst.code].damage(Phrases([worst], results[worst.promise], words))
+def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str:
+    """Returns a clause on the longest outage that a known limit covers; or nothing."""
+    if not (outages := known_limits(results)):
+        return ""
+    worst, result = outages[0], next(result for result in results if result.name == outages[0].promise)
+    damage = catalog.violation_types()[worst.code].damage(Phrases([worst], result, words))
     more = f" (and {plural(len(outages) - 1, 'more outage')})" if len(outages) > 1 else ""
-    limit = f"a known limit: {damage[0].lower()}{damage[1:]}{more}"
+    return f"a known limit: {damage[0].lower()}{damage[1:]}{more}"
+
+
+def describe_untested(results: Collection[Result]) -> str:
+    """Returns a sentence on the promises that the run happened not to exercise; or nothing."""
+    untested = ", ".join(result.name for result in results if result.status == "not tested")
+    return untested and f"Not tested: {untested}."
+
+
+def _with_known_limits(head: Summary, valid: Valid, results: Collection[Result], words: Vocabulary) -> Summary:
+    """A known limit stands in the first line.  If nothing is worse, it is the headline."""
+    limit, worst = describe_known_limits(results, words), known_limits(results)[0]
     if valid is not True:
         return append_sentences(head, f"Also, {limit}.")
     headline, what = f"Valid, but for {limit}", f"At {seconds(worst.time)} s: {worst.message}."

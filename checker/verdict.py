@@ -121,6 +121,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.known_limits(self.results)
 
     @property
+    def caveats(self) -> str:
+        """Sentences on known limits and untested promises, for a page that does not show `details`; or nothing."""
+        limit = summary.describe_known_limits(self.results, self.words)
+        return " ".join(filter(None, [limit and f"Also, {limit}.", summary.describe_untested(self.results)]))
+
+    @property
     def worst_first(self) -> list[Violation]:
         """The same violations, worst first.  Reports number them in this order, from 1."""
         return worst_first(self.results)
@@ -200,6 +206,7 @@ def check(
         del ops  # while they are in the processor's cache
         if not had_run and dispatcher.run is not None:
             history.decode_lines = FastDecoder(dispatcher.run).decode_lines
+    history.on_progress = None  # later passes would start over
     if dispatcher.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
     return build_verdict(dispatcher, history, history, promises)

@@ -116,6 +116,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
+    yield "" if verdict.valid is True else text(verdict.caveats)
     yield from map(text, (verdict.longest.sentence, verdict.untestable.sentence))
 
 

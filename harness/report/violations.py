@@ -71,6 +71,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "status": {True: "valid", False: "invalid", "unknown": "unknown"}[verdict.valid],
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
+        "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
     } | (fault_damage if verdict.fault_damage else {})
 

@@ -219,6 +219,7 @@ class Timing:
         return self.detection_s or self.detect_s
 
 
+@synonyms.with_terms
 @dataclass(frozen=True, kw_only=True)
 class Features:
     """How a system differs from one in which a majority of equal voters keeps one leader.

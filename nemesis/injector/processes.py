@@ -194,6 +194,7 @@ class ServerProcess:
         """Dispose of the server at once, because the injector exits.  Returns False if that failed."""
         if self.proc is not None:
             self._halt(signal.SIGKILL)
+            linux.remove_shared_memory(self.proc.pid)
         for wait_s in self._close_terminal():
             time.sleep(wait_s)
         return not self._destroy()
@@ -219,7 +220,7 @@ class ServerProcess:
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.lives[-1].exit_code()
         self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
-        if proc is None or code is None or self._halt(signal.SIGKILL):
+        if proc is None or code is None or self.family.signal(signal.SIGKILL):
             return
         self.proc, self._requested_stop = None, ""
         linux.remove_shared_memory(proc.pid)

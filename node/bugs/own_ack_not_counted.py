@@ -8,7 +8,7 @@ from __future__ import annotations
 from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
-ORIGIN = ("Ongaro: Consensus: Bridging Theory and Practice (2014), section 10.2.1",)
+ORIGIN = ("Ongaro: Consensus: Bridging Theory and Practice (2014), chapter 10",)
 PROMISE = "availability"
 
 

@@ -40,7 +40,7 @@ def test_a_run_tells_who_lost_the_lead_and_why(killed: onethrone.Run) -> None:
     assert (first.old_leader, [first.new_leader]) == (None, kill.value["hosts"])
     assert (second.old_leader, second.epoch, second.cause, second.fault) == (first.new_leader, 2, "killed", "f1")
     assert kill.time / 1e9 < second.start_s < second.start_s + second.duration_s < kill.time / 1e9 + 2
-    assert killed.untested == ["stepping-down"]
+    assert killed.untested == ["gray-failures", "stepping-down"]
     assert killed.report == killed.folder / "report.html"
 
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.checker.gray_story import deafen, gray, outage
+from tests.checker.long_story import answer, judged, led
 from tests.checker.story import Story, cut
-from tests.checker.test_gray_failures import deafen, gray, outage
-from tests.checker.test_time_account import answer, judged, led
 
 UNJUDGED = ["epochs", "evidence", "leader-history"]
 

@@ -92,7 +92,7 @@ def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last()
     [
         ({"violation_types": ()}, "epochs: a promise needs violation_types"),
         ({"name": "Few epochs"}, "lowercase words with hyphens"),
-        ({"category": "saftey"}, "category has to be one of safety, liveness, measured"),
+        ({"category": "saftey"}, "category has to be one of safety, liveness"),
         ({"needs": ("luck",)}, "needs has to be one of"),
         ({"statement": "No {server} fails."}, "may only contain {leader} and {epoch}"),
         ({"check": object}, "lacks op_types, state_filter, feed, finish"),

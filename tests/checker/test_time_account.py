@@ -15,18 +15,10 @@ from hypothesis import strategies as st
 
 from onethrone.checker import catalog, excuses
 from onethrone.checker.verdict import Verdict, check
+from tests.checker.long_story import EVERYONE, answer, judged, led
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
 BEGIN_S = 3.0
-EVERYONE = ("n1", "n2", "n3")
-
-
-def led(**run: Any) -> Story:
-    story = Story(3, **run)
-    story.elect("n3", epoch=1, at=0.5)
-    story.create(1, at=1.0)
-    story.phase("storm", at=1.5)
-    return story
 
 
 def outage(length_s: float, **run: Any) -> Story:
@@ -36,22 +28,6 @@ def outage(length_s: float, **run: Any) -> Story:
         story.state(host, at=BEGIN_S)
     story.elect("n3", epoch=2, at=BEGIN_S + length_s - 0.05)
     return story
-
-
-def judged(story: Story, folder: Path, epoch: int = 2) -> Verdict:
-    """Ends the run well at 100 s: n3 leads this epoch, and n1 is cut off for a while."""
-    story.epochs = dict.fromkeys(EVERYONE, (epoch, epoch))
-    story.phase("majority", at=90)
-    story.fault("last", "partition", cut("n1", "n2 n3"), begin=90.1, end=95.1)
-    story.state("n1", at=90.4)
-    story.phase("everyone", at=95)
-    story.follow("n1", "n3", epoch, at=95.4)
-    story.phase("end", at=99)
-    values = sorted(op.value for op in story.ops if op.f == "create" and op.type == "ok")
-    for host in EVERYONE:
-        story.read_all(host, [[value, value] for value in values], at=99.1)
-    story.end(at=100)
-    return story.check(folder)
 
 
 def starve(story: Story, host: str, at: float, late_s: float, lasted_s: float | None = None) -> None:
@@ -68,11 +44,6 @@ def step(story: Story, name: str, which: str, effects: Any, at: float, answer: s
 
 def status_of(verdict: Verdict, promise: str) -> str:
     return next(result.status for result in verdict.results if result.name == promise)
-
-
-def answer(verdict: Verdict) -> str:
-    """ "valid", or the code of the first violation, or else of the first reason."""
-    return "valid" if verdict.valid is True else (verdict.violations or verdict.unknown)[0].code
 
 
 # ---- excuses ---------------------------------------------------------------------------------------------------------

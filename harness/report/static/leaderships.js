@@ -9,7 +9,7 @@ import { view, xOf } from './view.js';
 
 const HALF = BAR / 2;
 const LABEL = 110;
-/* An outage keeps this much of the row under a leader that no quorum follows, so that it is as long as its label says. */
+/* An outage keeps this much of the row under a leader that no quorum follows, so it is as long as its label says. */
 const FOOT = BAR / 4;
 
 /* The longest part of a span that no leadership covers.  A leader that is cut off is drawn over an outage. */

@@ -13,7 +13,7 @@ from onethrone.harness.plan import file, schema
 from onethrone.harness.report.junit import run_junit
 from onethrone.harness.report.story import story_of
 from onethrone.harness.runs.run_schedule import run_op_value
-from tests.checker.test_gray_failures import DEAF_LEADER, deafen, outage
+from tests.checker.gray_story import DEAF_LEADER, deafen, outage
 
 
 def test_the_story_of_a_simulated_gray_outage_names_its_fault(tmp_path: Path) -> None:
