@@ -40,7 +40,8 @@ const drawOutages = (inView, top, extent) => {
     const [from, until] = [Math.max(a, view.from), Math.min(b, view.until)];
     const [start, end] = widestGap(inView, from, until).map(xOf);
     const length = duration(b - a) + (end - start < xOf(until) - xOf(from) - THIN ? ' in all' : '');
-    drawLabel([`${run.wording.nobody} for ${length}`, length], start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
+    const labels = [`${run.wording.nobody} for ${length}`, length];
+    drawLabel(labels, start + 5, top + HALF + 0.5, end - start - 8, colors.ink);
   }
 };
 
