@@ -522,9 +522,8 @@ class ClusterState(ServerStates):
 
     def gray_faults(self) -> dict[str, GrayFault]:
         """Returns, by name, the faults that leave a member or link gray beside a healthy majority."""
-        if self.health.gray_majority is None:
+        if not (gray := self.health.gray_effects):
             return {}
-        gray = self.voter_set.effects_within_reach(self.fault_state.sure, self.health) & self.fault_state.possible
         return {
             name: GrayFault(fault, fault.possible & gray, self._leaders_at_start.get(name, ()))
             for name, fault in self.fault_state.faults.items()

@@ -40,7 +40,7 @@ ON_HOSTS = ("down", "paused", "clock", "disk", "data")
 ON_LINKS = ("drops", "degraded")
 
 MEMO_MAX = 1000
-"""Maximum number of entries in the memo table of `cut_links`."""
+"""Maximum number of entries in a memo table."""
 
 Effect = tuple[str, ...]
 """One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("data", host),
@@ -72,7 +72,8 @@ class Effects:
         self._unknown: list[str] = []
         """Names of the effects that are not listed above, in the order of their bits."""
         self._cut_links: dict[int, tuple[list[int], list[int]]] = {}
-        """The memo table of `cut_links`."""
+        self._between: dict[int, int] = {}
+        """The memo tables of `cut_links` and `between`."""
 
     def on_host(self, kind: str, host: str) -> int:
         """Returns the bit of one effect on a host.  `kind` is one of `ON_HOSTS`."""
@@ -128,8 +129,12 @@ class Effects:
 
     def between(self, kind: str, hosts: int) -> int:
         """Returns the effects of one of `ON_LINKS` on all links within a set of hosts."""
-        n = len(self.hosts)
-        return sum(hosts << position * n for position in range(n) if hosts >> position & 1) << self.first[kind]
+        if hosts not in self._between:
+            if len(self._between) > MEMO_MAX:
+                self._between.clear()
+            n = len(self.hosts)
+            self._between[hosts] = sum(hosts << position * n for position in range(n) if hosts >> position & 1)
+        return self._between[hosts] << self.first[kind]
 
     def all_of(self, *kinds: str) -> int:
         """Returns all effects of these kinds."""

@@ -24,10 +24,10 @@ Example: with 1 s of detection, a delay of 60 ms is small, and adds 1.2 s to a b
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
 from typing import Final
 
-from onethrone.checker.schema import RunOp, Size
+from onethrone.checker.fault_effects import MEMO_MAX
+from onethrone.checker.schema import FaultOp, RunOp, Size
 
 LOSS_MAX: Final = 0.02
 DELAY_MAX: Final = 0.1
@@ -38,6 +38,9 @@ LOST_SYN_S: Final = 1.0
 TRIPS: Final = 20
 
 NOTHING: Final = Size()
+
+Faults = tuple[tuple[int, Size | None], ...]
+"""The set of effects and the size of each fault."""
 
 CHANGES_MAX: Final = 20_000
 """Maximum number of changes of the small faults that are kept.  Later ones can only increase the last."""
@@ -76,15 +79,27 @@ class SmallFaults:
         """The effects that can be small."""
         self._detection_ns = min(run.detection_ns, run.lease.duration_ns // 4) if run.lease else run.detection_ns
         """A candidate gives up on a request long before its lease ends, whatever the store's own timeouts are."""
+        self._sums: dict[Faults, tuple[int, Size]] = {}
         self._times = [0]
         self._sizes = [NOTHING]
 
-    def among(self, faults: Iterable[tuple[int, Size | None]]) -> tuple[int, Size]:
-        """Adds up faults, each given as its set of effects and its size.
+    def size_of(self, fault: FaultOp) -> Size | None:
+        """Returns the size of a fault that is small by itself.  No sum with any other fault is small."""
+        return fault.size if fault.size is not None and is_small(fault.size, self._detection_ns) else None
+
+    def among(self, faults: Faults) -> tuple[int, Size]:
+        """Adds up faults.
 
         Returns:
             The effects whose sum is small, and the greatest loss, delay and drift among those sums.
         """
+        if faults not in self._sums:
+            if len(self._sums) > MEMO_MAX:
+                self._sums.clear()
+            self._sums[faults] = self._add_up(faults)
+        return self._sums[faults]
+
+    def _add_up(self, faults: Faults) -> tuple[int, Size]:
         sums, hit = [(self._gradual, NOTHING)], 0
         for effects, size in faults:
             hit |= effects
@@ -96,7 +111,7 @@ class SmallFaults:
                 small, greatest = small | bits & hit, _greater(greatest, total)
         return small, greatest
 
-    def update(self, time: int, faults: Iterable[tuple[int, Size | None]]) -> None:
+    def update(self, time: int, faults: Faults) -> None:
         """Records the faults that may be active from this time on, in ns of the run."""
         self.effects, size = self.among(faults)
         if len(self._times) >= CHANGES_MAX:

@@ -46,6 +46,7 @@ from onethrone.checker.schema import (
     Recovered,
     Repaired,
     RunOp,
+    Size,
     Started,
     Starved,
     Stopped,
@@ -56,14 +57,14 @@ HEALS_MAX = 1000
 
 
 class ActiveFault:
-    """A fault, from its `first` op to its last `ok`."""
+    """A fault, from its `first` op to its last `ok`.  It has a `size` only if it is small by itself."""
 
-    def __init__(self, first: Op) -> None:
+    def __init__(self, first: Op, size: Size | None) -> None:
         self.f = first.f
         self.since, self.until = first.time, FOREVER
         self.value: FaultOp = first.value
         self.hosts = self.value.hosts
-        self.size = self.value.size
+        self.size = size
         self.possible = 0
         self.sure = 0
         self.surely = False
@@ -233,7 +234,7 @@ class FaultState:
             self.events += op.type != "fail"
         fault = self.faults.get(name)
         if fault is None:
-            fault = self.faults[name] = ActiveFault(op)
+            fault = self.faults[name] = ActiveFault(op, self.small.size_of(value))
         if fault.step(op.type, value):
             del self.faults[name]
             fault.until = op.time
@@ -308,10 +309,10 @@ class FaultState:
                 pending |= fault.possible
         if has_sizes or self.small.effects:
             faults, small = self.faults.values(), self.small
-            small.update(op.time, [(fault.possible, fault.size) for fault in faults])
+            small.update(op.time, tuple([(fault.possible, fault.size) for fault in faults]))
+            sure &= ~small.among(tuple([(fault.sure, fault.size) for fault in faults]))[0]
+            verified &= ~small.among(tuple([(fault.sure, fault.size) for fault in faults if fault.verified]))[0]
             possible, pending = possible & ~small.effects, pending & ~small.effects
-            sure &= ~small.among([(fault.sure, fault.size) for fault in faults])[0]
-            verified &= ~small.among([(fault.sure, fault.size) for fault in faults if fault.verified])[0]
         if released := self.sure & ~sure & self.effects.downs:
             self.released_at.update(dict.fromkeys(self.effects.hosts_in(released), op.earliest))
         self.possible, self.sure, self.verified, self.explaining = possible, sure, verified, verified | pending

@@ -82,6 +82,8 @@ class GroupHealth:
         """The voters that belong to some healthy, fully connected majority, apart or not."""
         self.gray_majority = None if self.members else voter_set.quorum(self.connected)
         """Those voters by name, if something gray is beside them; otherwise None."""
+        self.gray_effects = possible & voter_set.effects_within_reach(sure, self) if self.gray_majority else 0
+        """The effects that leave something gray beside them."""
         self.verified = self.conditions
         """The conditions that there would be if only verified faults had happened: no others, and no crashes."""
         self.faulted = not self.connected
