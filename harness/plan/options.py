@@ -253,6 +253,7 @@ class RunOptions(TypedDict, total=False):
         Flag(
             "Let the clients do N operations a second in all, half of them writes. Default: 20 writes, and 15 reads on "
             "each server; 10 operations for attached clusters, system files and your own workload.",
+            "N",
             key="workload.rate_per_s",
         ),
     ]
