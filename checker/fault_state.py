@@ -330,6 +330,11 @@ class FaultState:
         effects_key = ((possible << width | sure) << width | self.verified) << 32 | width
         self.key = (effects_key << len(effects.hosts) | self.stopped) << len(effects.hosts) | self.crashed
 
+    def is_small(self, name: str) -> bool:
+        """Whether the fault with this name is active, and has only small effects."""
+        fault = self.faults.get(name)
+        return fault is not None and fault.possible != 0 and not fault.possible & self.possible
+
     def stopped_by(self, hosts: int) -> int:
         """Returns the latest stop time, in ns, of the `hosts` that are known to be down only from their own report."""
         hosts &= self.stopped & ~(self.sure | self.effects.paused(self.sure))

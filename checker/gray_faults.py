@@ -9,7 +9,7 @@ The model.  In a violation's `faults`, each fault that leaves a member or link g
 
 A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
 
-1.  It covers a violation of a type that `has_known_limits`, if it matches a gray fault that had begun when the bound
+1.  It covers a violation whose `faults` come from `with_gray`, if it matches a gray fault that had begun when the bound
     ran out.  The run stays valid, and its summary begins with the outage.
 2.  It does not cover an outage that goes on for more than the bound after the last such fault has ended.
 3.  A history from before these rules could list no limit.  So such a violation only makes it unknown.
@@ -26,7 +26,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog
 from onethrone.checker.fault_effects import Effects
 from onethrone.checker.fault_state import ActiveFault
 from onethrone.checker.intervals import FOREVER
@@ -123,8 +122,7 @@ def apply_limits(result: Result, run: RunOp) -> None:
     """Moves the violations that a known limit covers to `result.known_limits`.  The others get the line to add."""
     standing = []
     for violation in result.violations:
-        kind = catalog.violation_types().get(violation.code)
-        gray = [fault for fault in violation.faults if "class" in fault] if kind and kind.has_known_limits else []
+        gray = [fault for fault in violation.faults if "class" in fault]
         listed = [fault for fault in gray if limit_of(fault) in (run.known_limits or ())]
         if gray and run.known_limits is None:
             result.unknown = [*result.unknown, withdrawn(violation, TOO_OLD)]
@@ -137,7 +135,7 @@ def apply_limits(result: Result, run: RunOp) -> None:
         else:
             if gray and not listed:
                 line = f"known_limits = [{to_toml(limit_of(gray[0]))}]"
-                violation.message += f"; if you accept that, add this to the plan or the system file: {line}"
+                violation.message += f"; if you accept that, add this at the top of the plan or the system file: {line}"
             standing.append(violation)
     if len(standing) < len(result.violations):
         result.violations = standing

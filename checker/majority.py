@@ -86,15 +86,13 @@ class GroupHealth:
         """The effects that leave something gray beside them."""
         self.verified = self.conditions
         """The conditions that there would be if only verified faults had happened: no others, and no crashes."""
-        self.faulted = not self.connected
-        """Whether verified faults and booting servers explain why there is no healthy majority."""
         explaining = verified & ~voter_set.unsized
         if explaining != possible or self.crashed or unseen or maybe_restarted:
             up = with_state | self.crashed | maybe_restarted
             offline = effects.downs & ~up | effects.paused(verified)
-            healthy = up & ~effects.unhealthy(verified)
-            self.verified = voter_set.conditions(verified, offline, healthy, recovering)
-            self.faulted = not voter_set.conditions(explaining, offline, healthy, recovering).connected
+            self.verified = voter_set.conditions(explaining, offline, up & ~effects.unhealthy(explaining), recovering)
+        self.faulted = not self.verified.connected
+        """Whether verified faults and booting servers explain why there is no healthy majority."""
         self.quorate: dict[tuple[str, int], bool] = {}
         """The memo table of `ClusterState.may_have_quorum`, by leader and silent voters."""
 
@@ -107,7 +105,7 @@ class VoterSet:
         self.effects = run.effects
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
-        self.unsized = self.effects.all_of("degraded") if run.known_limits is None else 0
+        self.unsized = self.effects.all_of("degraded", "clock", "disk") if run.known_limits is None else 0
         """The effects that explain no outage, because the history is too old to say whether they were small."""
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}

@@ -183,7 +183,8 @@ class TimeAccount:
         if not changed and cluster.leaders_revision == self._leaders_revision:
             return
         self._revision, self._leaders_revision = cluster.revision, cluster.leaders_revision
-        if op.type == "ok" and op.value.step == "start" and op.value.has_evidence:
+        is_verified_start = op.type == "ok" and op.value.step == "start" and op.value.has_evidence
+        if is_verified_start and not cluster.fault_state.is_small(op.value.fault):
             self._end_interrupted()
         self.converged = bool(cluster.followers) and cluster.converged()
         self.has_leader = has_leader = self.converged or (bool(cluster.followers) and cluster.has_leader())

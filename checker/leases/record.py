@@ -282,12 +282,18 @@ class LeaseRecord:
     def _why_nobody_can(self) -> str:
         """The state of a period in which no candidate is sure to be able to take over."""
         cluster = self.cluster
-        effects, verified = cluster.effects, cluster.fault_state.verified
+        effects, voter_set = cluster.effects, cluster.voter_set
         if cluster.fault_state.unanswered:
             return EXCUSED
+        clocks = voter_set.voters << effects.first["clock"]  # they explain only the time that they gain or lose
+        verified = cluster.fault_state.verified & ~(voter_set.unsized | clocks)
         offline = verified & effects.downs | effects.paused(verified)
-        members = cluster.voter_set.majority(verified, verified, offline, effects.downs & ~effects.unhealthy(verified))
-        return UNOBSERVED if self._able(verified, members) else FAULTED
+        conditions = voter_set.conditions(verified, offline, effects.downs & ~effects.unhealthy(verified), 0)
+        leaders = sum(effects.down[host] for host in cluster.followers)
+        if conditions.healthy and leaders & ~(conditions.connected | offline):  # a gray leader may answer too late
+            return FAULTED
+        on_store = voter_set.voters << effects.first["disk"] | effects.between("degraded", voter_set.voters)
+        return UNOBSERVED if self._able(verified & ~on_store, conditions.connected) else FAULTED
 
     def _able(self, active: int, members: int) -> list[str]:
         """The candidates that can take over under the `active` effects, if these servers of the store serve."""
@@ -308,11 +314,11 @@ class LeaseRecord:
         return list(filter(reaches_store, unimpaired)) if voters else unimpaired
 
     def _gray(self, active: int) -> list[str]:
-        """The candidates with a gray clock or disk, and those that are not down and have a gray link to the store."""
+        """The candidates that are not down, and have a gray clock, disk, or link to the store."""
         effects = self.cluster.effects
         gray = effects.of_kind("clock", active) | effects.of_kind("disk", active)
         if degraded := active & effects.all_of("degraded"):
             peers = self.cluster.voter_set.voters or effects.downs
             apart_from, _ = effects.cut_links(degraded, degraded=True)
-            gray |= ~active & sum(effects.down[h] for h in self.candidates if apart_from[effects.position[h]] & peers)
-        return [host for host in self.candidates if gray & effects.down[host]]
+            gray |= sum(effects.down[h] for h in self.candidates if apart_from[effects.position[h]] & peers)
+        return [host for host in self.candidates if gray & ~active & effects.down[host]]

@@ -129,7 +129,8 @@ class _Takeover:
             return 0
         cluster, hosts = self._cluster, frozenset(self._cluster.run.ensemble)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
-        bound_ns = cluster.fault_state.small.grown(self._bound_ns, since, until)
+        allowed_ns = self._bound_ns + sum(map(self._clock_error_ns, self._last_act(idle_since)))
+        bound_ns = cluster.fault_state.small.grown(allowed_ns, since, until)
         parts = waits(since, until, starved, bound_ns)
         self._longest_wait_ns = max([self._longest_wait_ns, *(wait.waited_ns for wait in parts)])
         overdue = [wait for wait in parts if wait.overdue_at is not None]
@@ -138,9 +139,14 @@ class _Takeover:
             self._accuse(wait, bound_ns, period, idle_since, doubt)
         stretch = WaitingStretch(hosts, since)
         stretch.until = until
-        if not overdue and (reason := stretch.reason_if_unexplained(cluster, self._bound_ns, "nobody acted")):
+        if not overdue and (reason := stretch.reason_if_unexplained(cluster, allowed_ns, "nobody acted")):
             self._findings.doubt(reason)
         return until - since
+
+    def _clock_error_ns(self, act: Op) -> int:
+        """What the clock of the last holder had gained or lost at its last act.  It may have dated its lease so."""
+        faults = [fault for fault in self._record.clock_faults if fault.since <= act.time <= fault.until]
+        return sum(fault.error_ns(act.time) for fault in faults if act.process in fault.hosts)
 
     def _ready_at(self, host: str, opened: int, retries_at: int) -> int:
         """When a candidate has had the time for one boot, and has retried."""
@@ -205,8 +211,20 @@ class _Takeover:
         if doubtful:
             return Reason("in-doubt", "a fault may have been active that was never verified")
         recovered_by = since + run.boot_ns + convergence_bound_ns(run)
+        for fault in self._record.clock_faults:
+            if (
+                fault.size is not None
+                and fault.since < until
+                and since < fault.until
+                and {*fault.hosts} & {*run.voters}
+            ):
+                recovered_by += fault.error_ns(until)
         if any(period.state == UNOBSERVED and end > recovered_by for period, _, end in parts):
-            return Reason("store-unavailable", "the store did not serve, and no fault explains that", tuple(run.voters))
+            return Reason(
+                "store-unavailable",
+                "the store did not serve or was gray, and no fault explains so long a wait",
+                tuple(run.voters),
+            )
         return None
 
     def _check_recovery(self) -> None:

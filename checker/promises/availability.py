@@ -237,8 +237,8 @@ class Availability:
             servers = leaders if cluster.run.leader_reads else servers
             for hosts in self._cut_off.values():
                 servers &= ~hosts
-                if hosts & leaders:  # the other servers may send their clients there
-                    return None, 0
+                if hosts & leaders:  # others may send their clients there; an old history only suggests the cut
+                    return None if self._must_try else NO_MAJORITY, 0
         return health.conditions, servers
 
     def _next_window(self, op: Op, conditions: Conditions | None) -> ServingWindow:
@@ -419,7 +419,6 @@ NOT_SERVING = ViolationType(
     rank=17,
     extent=by_number("duration_s"),
     data_fault_rule="outage",
-    has_known_limits=True,
 )
 
 

@@ -110,7 +110,7 @@ class Tally:
         self.short = 0
         """Windows that ended before their bound, without convergence."""
         self.proving = 0
-        """Windows in which the majority may have converged."""
+        """Windows in which the majority may have converged, or seemed to miss the bound."""
         self.longest_ns = 0
 
 
@@ -263,6 +263,8 @@ class Convergence:
     def _note_intervention(self, op: Op) -> None:
         if op.process == "nemesis" and op.value.step == "start":
             since = self._invoked_at.pop(op.value.fault, op.time)
+            if self.cluster.fault_state.is_small(op.value.fault):
+                return
             if op.type == "invoke":
                 self._invoked_at[op.value.fault] = op.time
             elif op.type != "fail":
@@ -414,9 +416,9 @@ class Convergence:
         self._judge(
             window, window.closed, window.closed_op, ENDED if window.closed_op is None else "until the majority changed"
         )
-        if window.may_have_converged:
+        if window.may_have_converged or window.accused:
             self._tally(window).proving += 1
-        elif not window.accused:
+        else:
             self._tally(window).short += 1
 
     def _judge(self, window: Window, now: int, op_index: int | None, ending: str) -> None:
@@ -542,7 +544,7 @@ class Convergence:
             reasons.append(cause := Reason("clock-error", message))
             reasons += [withdrawn(violation, cause) for violation in violations.listed]
             violations = Violations(promise)
-        return violations.result(stats | more_stats, reasons, "" if tally.proving or tally.suspects else untested)
+        return violations.result(stats | more_stats, reasons, "" if tally.proving else untested)
 
     def _doubts(self, tally: Tally) -> list[Reason]:
         """Returns a reason for each long stretch that is neither a violation nor explained."""

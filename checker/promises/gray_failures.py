@@ -42,7 +42,6 @@ GRAY_OUTAGE = ViolationType(
     rank=15,
     extent=by_number("duration_s"),
     data_fault_rule="outage",
-    has_known_limits=True,
 )
 
 PROMISE = Promise(

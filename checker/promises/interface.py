@@ -149,7 +149,6 @@ class ViolationType:
         rank: Its place among the types of the same severity.  The lowest is the worst.
         extent: Returns a key that is greater for the worse of two violations.  Of equal ones, the earlier is worse.
         data_fault_rule: How a data fault can explain it.  Without a rule, it counts in spite of such faults.
-        has_known_limits: Whether a known limit can cover it.  Its `faults` then come from `gray_faults.with_gray`.
     """
 
     code: str
@@ -159,7 +158,6 @@ class ViolationType:
     rank: int = 1000
     extent: Callable[[Violation], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
-    has_known_limits: bool = False
 
     def __post_init__(self) -> None:
         _check_name("code", self.code)

@@ -110,7 +110,7 @@ def _waiting_for(activity: Activity, words: Vocabulary) -> str:
         delay = duration(activity.backoff_ns)
         return f", probably waiting for TCP, which had backed off: a retry was {delay} away when the fault ended"
     if activity.unreachable:
-        return ", without hearing from it" if activity.leader else f", with no answers from {peers}"
+        return ", out of contact with it" if activity.leader else f", with no answers from {peers}"
     if doing == "down" and not activity.faults:
         return ", with no fault to explain it"
     is_syncing = activity.state.phase == "synchronization"

@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from onethrone.harness.systems.reports import LogParser, ServerReport, StateReport
-from onethrone.harness.systems.toml_system.log import PatternLogParser
 
 SILENT_NS = 1_000_000_000
 """Longer than the log of a leader lags behind that of its follower."""
@@ -31,7 +30,8 @@ class _Server:
 
 def has_matched(parser: LogParser, line: str) -> bool:
     """Whether a parser is known to have understood its last line, even if that changed nothing."""
-    return isinstance(parser, PatternLogParser) and parser.has_matched(line)
+    ask: Callable[[str], bool] | None = getattr(parser, "has_matched", None)  # optional, so that plug-ins need none
+    return ask is not None and ask(line)
 
 
 class UnmatchedLines:

@@ -115,7 +115,8 @@ def test_clients_that_a_fault_hinders_accuse_nobody(
 ) -> None:
     story = refusing(server, client_timeout_s=None if is_old else 2)
     story.fault("f1", "cut-clients", [], begin=9, end=19.5, hosts=[cut_off], cuts_clients=None if is_old else True)
-    assert outcome(story, tmp_path)[0] == status
+    may_be_a_step_down = is_old and status == "valid"
+    assert outcome(story, tmp_path)[0] == ("unknown" if may_be_a_step_down else status)
 
 
 @pytest.mark.parametrize(("server", "status"), [("n1", "unknown"), ("n3", "invalid")])

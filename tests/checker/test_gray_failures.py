@@ -246,3 +246,34 @@ def test_no_limit_excuses_an_outage_after_the_fault_or_a_second_leader(tmp_path:
     story.lead("n1", 1, at=20.0, voters="n1 n2")
     story.state("n1", at=20.1)
     assert "unique-leader" in story.check(tmp_path).broken
+
+
+# ---- what must not excuse ----
+
+
+@pytest.mark.parametrize("effect", [{"disk": ["n1"]}, {"clock": ["n1"]}])
+def test_in_an_old_history_no_fault_that_may_have_been_small_explains_an_outage(effect: Any, tmp_path: Path) -> None:
+    for known_limits, valid in ((None, "unknown"), ([], True)):
+        (story := with_leader_cut(known_limits=known_limits)).fault("f2", "some", [effect], 2.2, 29.0)
+        assert story.check(tmp_path).valid == valid
+
+
+def test_in_an_old_history_such_faults_do_not_restart_the_clock(tmp_path: Path) -> None:
+    story = outage(known_limits=None)
+    for number in range(3):
+        story.fault(f"f{number}", "duplicate", [{"degraded": {"n1": ["n2"]}}], 6.0 + 8 * number, 10.0 + 8 * number)
+    assert story.check(tmp_path).valid == "unknown"
+
+
+@pytest.mark.parametrize(("size", "broken"), [({}, ["convergence"]), (None, [])])
+def test_a_small_fault_does_not_explain_why_a_leader_fell_at_once(size: Any, broken: list[str], tmp_path: Path) -> None:
+    story = outage()
+    story.entries = [entry for entry in story.entries if not 30 <= entry[0] < 31]
+    story.epochs = dict.fromkeys(story.hosts, (1, 1))
+    for epoch, at in enumerate(range(8, 30, 5), 2):
+        story.elect("n2", epoch, at=at)
+        story.fault(f"f{at}", "duplicate", [{"degraded": {"n1": ["n2"]}}], at + 0.1, at + 2, size=size)
+        for host in story.hosts:
+            story.state(host, at=at + 0.2)
+    story.elect("n2", epoch=9, at=31.0)
+    assert story.check(tmp_path).broken == broken

@@ -783,7 +783,7 @@ EVERY_LINK = [{"degraded": {"n1": ["n2", "n3", "n4"]}}]
     ([{"disk": ["n1"]}], {"delay_s": 0.01}, 60, "no-takeover"),
     ([{"disk": ["n1"]}], {"delay_s": 8}, 60, "valid"),
     ([{"clock": ["n1", "n3", "n4"]}], {"drift": 0.01}, 60, "no-takeover"),
-    ([{"clock": ["n2"]}], {"drift": 3}, 60, "valid"),
+    ([{"clock": ["n2"]}], {"drift": 3}, 60, "no-takeover"),
     ([{"clock": ["n4"]}], {"drift": 3}, 60, "no-takeover"),
     ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 60, "no-takeover"),
     ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 40, "unknown: gray-rival"),
@@ -793,6 +793,7 @@ def test_a_fault_stops_the_clock_only_if_it_can_prevent_a_takeover(
     effects: Any, size: Any, at: float, expected: str, judge: Judge
 ) -> None:
     story = dead_leader(at)
+    story.ops[0].value["known_limits"] = []  # as in every history whose faults have sizes
     story.effect("fault", effects, 12, min(55, at + 5), size=size)
     assert judge(story) == expected
 

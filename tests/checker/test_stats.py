@@ -65,7 +65,7 @@ def test_what_happened_is_counted(tmp_path: Path) -> None:
     assert verdict.run == expected | {"history": str(tmp_path / "history.jsonl")}
 
 
-def test_a_window_without_a_leader_is_short_or_accused_and_proves_nothing(tmp_path: Path) -> None:
+def test_a_window_without_a_leader_is_short_or_accused(tmp_path: Path) -> None:
     """n1 and n2 wait for no time, all from 0.15 s to 1 s, and n2 and n3 from 1.02 s on: n1 never finishes its boot."""
     story = Story(3)
     story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.1)
@@ -74,7 +74,7 @@ def test_a_window_without_a_leader_is_short_or_accused_and_proves_nothing(tmp_pa
     assert figures(story, tmp_path)["convergence"] == {
         "bound_s": 3.2,
         "windows": 3,
-        "proving": 0,
+        "proving": 1,
         "short": 2,
         "longest_without_leader_s": 5.98,
         "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "excused": 0.02, "unobserved": 0.0},

@@ -35,7 +35,7 @@ class Try:
 
 
 class Service:
-    """What the clients of a group got, and when they were owed something."""
+    """What the clients of a group got, and when a write had to succeed."""
 
     def __init__(self, case: Case) -> None:
         self.case = case
@@ -73,8 +73,10 @@ class Service:
     def due_after(self, n: int) -> Conditions | str | None:
         case, snapshot = self.case, self.case.snapshots[n]
         is_partial = case.group is not None and len(case.ensemble.voters) < len(case.ensemble.sids)
-        if snapshot.phase == "end" or (is_partial and snapshot.faults.possible) or self.leaders(n) & self.cut_off[n]:
+        if snapshot.phase == "end" or (is_partial and snapshot.faults.possible):
             return None
+        if snapshot.conditions and self.leaders(n) & self.cut_off[n]:
+            return None if self.states_timeout else IN_DOUBT
         return snapshot.conditions or (None if snapshot.is_faulted else IN_DOUBT)
 
     def is_event(self, n: int) -> bool:

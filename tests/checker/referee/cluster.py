@@ -25,6 +25,7 @@ NOTHING: Effects = frozenset()
 ANYTHING: Effects = frozenset({("anything",)})
 LINKS = ("drops", "degraded")
 SERVERS = ("down", "paused", "clock", "disk", "data")
+GRADUAL = ("degraded", "clock", "disk")
 REPORTS = ("state", "started", "stopped")
 
 DECODER = msgspec.json.Decoder()
@@ -245,8 +246,15 @@ class Faults(dict[str, Fault]):
         self.possible, self.small = summed([(fault.possible, fault) for fault in faults.values()], ensemble)
         self.sure, _ = summed([(fault.sure, fault) for fault in faults.values()], ensemble)
         self.verified, _ = summed([(fault.sure, fault) for fault in faults.values() if fault.verified], ensemble)
+        self.explaining = frozenset(e for e in self.verified if ensemble.has_sizes or e[0] not in GRADUAL)
+        """In an old history, the others may have been small."""
         self.ours = self.verified.union(*(x.possible & self.possible for x in faults.values() if x.under_way))
         self.under_way = any(fault.under_way for fault in faults.values())
+
+
+def starts_small_fault(op: Value, faults: Faults) -> bool:
+    effects = faults[op["value"]["fault"]].possible
+    return bool(effects) and not effects & faults.possible
 
 
 def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Effects, list[dict[str, float]]]:
@@ -438,10 +446,7 @@ class Snapshot:
 
     @property
     def is_faulted(self) -> bool:
-        """Whether verified faults leave no majority.  In an old history, a degraded link may have been small."""
-        up = self.verified
-        large = frozenset(effect for effect in up.possible if effect[0] != "degraded" or up.ensemble.has_sizes)
-        return Situation(up.ensemble, large, large, up.runs, up.known, recovering=up.recovering).conditions is None
+        return self.verified.conditions is None
 
     def gray_faults(self) -> set[str]:
         """The faults on the voters that can still talk with a healthy majority, or on the links between them."""
@@ -674,8 +679,8 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
     )
     verified = Situation(
         ensemble,
-        faults.verified,
-        faults.verified,
+        faults.explaining,
+        faults.explaining,
         {server: server in up for server in runs},
         up,
         recovering=data.recovering,

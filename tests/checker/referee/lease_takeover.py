@@ -6,13 +6,28 @@ from collections.abc import Iterator
 from functools import cached_property
 from itertools import accumulate
 
-from tests.checker.referee.cluster import Effects, Interval, Situation, Snapshot, Value, earliest, latest, leads
+from tests.checker.referee.cluster import (
+    FOREVER,
+    Effects,
+    Interval,
+    Situation,
+    Snapshot,
+    Value,
+    earliest,
+    latest,
+    leads,
+)
 from tests.checker.referee.lease_case import BACKOFF_MAX, SECOND, Judgment, LeaseCase, number, window_start
 from tests.checker.referee.time_account import Hosts, Stretch, explains, length, outside, waits_run_out
 
 
 def shared(one: Interval, two: Interval) -> float:
     return max(0, min(one[1], two[1]) - max(one[0], two[0]))
+
+
+def clock_error(size: Value, lasted: float) -> int:
+    error: float = size.get("delay_s", 0) * 1e9 + size.get("drift", 0) * lasted
+    return round(error)
 
 
 class Takeover:
@@ -49,11 +64,20 @@ class Takeover:
         majority = snapshot.situation.majority
         return majority if majority is not None and snapshot.has_converged(majority) else None
 
-    def verified_majority(self, effects: Effects) -> Hosts | None:
-        if not self.case.voters:
-            return frozenset()
-        up = frozenset(voter for voter in self.case.voters if ("down", voter) not in effects)
-        return Situation(self.case.ensemble, effects, effects, {host: host in up for host in self.hosts}, up).majority
+    def is_faulted(self, snapshot: Snapshot) -> bool:
+        """Whether verified faults keep every candidate from taking over, or leave the store's leader gray."""
+        voters = set(self.case.voters)
+        effects = snapshot.faults.explaining - {("clock", voter) for voter in voters}
+        if not voters:
+            return not self.able(effects, frozenset())
+        up = frozenset(voter for voter in voters if ("down", voter) not in effects)
+        now = Situation(self.case.ensemble, effects, effects, {host: host in up for host in self.hosts}, up)
+        if now.conditions is None:
+            return True
+        leaders = {host for host in voters if leads(snapshot.states[host]) and not now.is_offline(host)}
+        others = frozenset(e for e in effects if e[0] not in ("disk", "degraded") or not voters.issuperset(e[1:]))
+        has_gray_leader = now.conditions.is_gray and not leaders <= now.conditions.members
+        return has_gray_leader or not self.able(others, now.conditions.members)
 
     def able(self, effects: Effects, majority: Hosts | None) -> list[str]:
         on_store = {effect[0] for effect in effects if set(effect[1:]) <= set(self.case.voters)}
@@ -66,7 +90,7 @@ class Takeover:
     def is_gray(self, host: str, effects: Effects) -> bool:
         peers = self.case.voters or self.case.candidates
         lossy = any(effects & {("degraded", host, peer), ("degraded", peer, host)} for peer in peers)
-        return bool(effects & {("clock", host), ("disk", host)}) or (lossy and ("down", host) not in effects)
+        return (lossy or bool(effects & {("clock", host), ("disk", host)})) and ("down", host) not in effects
 
     def is_slight(self, n: int) -> bool:
         """Whether this op changed no effects but small ones, while there were some."""
@@ -85,7 +109,7 @@ class Takeover:
             return "waiting"
         if faults.under_way:
             return "excused"
-        return "unobserved" if self.able(faults.verified, self.verified_majority(faults.verified)) else "faulted"
+        return "faulted" if self.is_faulted(self.case.snapshots[n]) else "unobserved"
 
     def has_crashed_voter(self, n: int) -> bool:
         return bool(self.case.snapshots[n].crashed.intersection(self.case.voters))
@@ -134,8 +158,8 @@ class Takeover:
         counted = restarts[:1] or [start for start in starts if start <= since][-1:]
         return max([t, *(start + self.case.boot for start in counted)])
 
-    def measured(self, idle_times: list[Interval]) -> Iterator[tuple[Interval, bool]]:
-        """Each span, and whether a candidate is gray in it."""
+    def measured(self, idle_times: list[Interval]) -> Iterator[tuple[Interval, bool, float]]:
+        """Each span, whether a candidate is gray in it, and its bound with the error of the last holder's clock."""
         case = self.case
         for first, over in self.periods:
             effects = case.snapshots[first].faults.possible
@@ -145,7 +169,14 @@ class Takeover:
                 before = sorted((act for act in case.acts if act["time"] <= begin), key=lambda act: act["time"])
                 if not (before and before[-1]["process"] in gray):
                     start = min(self.ready(host, max(begin, latest(case.sorted[first])), first) for host in able)
-                    yield (start, end if over is None else min(end, earliest(case.sorted[over]))), bool(gray)
+                    errors = [
+                        FOREVER if size is None else clock_error(size, act["time"] - began)
+                        for act in before[-1:]
+                        for hosts, size, (began, ended) in case.clock_faults
+                        if act["process"] in hosts and began <= act["time"] <= ended
+                    ]
+                    span = (start, end if over is None else min(end, earliest(case.sorted[over])))
+                    yield span, bool(gray), case.takeover + min(sum(errors), 2**62)
 
     # What must be explained
 
@@ -161,7 +192,12 @@ class Takeover:
         case, settings = self.case, self.case.value["settings"]
         ticks = 3 * settings.get("init_limit", 0) + settings.get("sync_limit", 0)
         convergence = case.bound("convergence_s", ticks, settings.get("max_notification_interval_ms", 60_000) + 1000)
-        overdue = (stretch[0] + case.boot + convergence, stretch[1])
+        errors = sum(
+            clock_error(size, min(end, stretch[1]) - begin)
+            for hosts, size, (begin, end) in case.clock_faults
+            if size is not None and hosts & set(case.voters) and begin < stretch[1] and stretch[0] < end
+        )
+        overdue = (stretch[0] + case.boot + convergence + errors, stretch[1])
         return length([stretch]) <= case.takeover or not any(
             (self.is_doubtful(first) and shared(stretch, self.lasts(first, over)))
             or (self.states[first] == "unobserved" and shared(overdue, self.lasts(first, over)))
@@ -182,15 +218,15 @@ class Takeover:
         guessed = case.assumed and not case.terms.get("takeover_stated")
         withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
         for idle in self.idle_times:
-            lengths = [end - begin for (begin, end), _ in self.measured([idle])]
+            lengths = [end - begin for (begin, end), _, _ in self.measured([idle])]
             judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover
-        for span, has_gray_rival in self.measured(self.idle_times):
-            bound = case.grown(case.takeover, span)
+        for span, has_gray_rival, allowed in self.measured(self.idle_times):
+            bound = case.grown(allowed, span)
             ran_out = waits_run_out(case, self.hosts, span, bound, [], [])
             long = waits_run_out(case, self.hosts, span, bound + 2 * case.lease, [], []) if has_gray_rival else ran_out
             for time in ran_out:
                 judgment.accuse("no-takeover", time, withdrawn=withdrawn or not long or case.after_a_lost_sync(time))
-            judgment.unknown |= not ran_out and not explains(case, Stretch(self.hosts, span, []), case.takeover)
+            judgment.unknown |= not ran_out and not explains(case, Stretch(self.hosts, span, []), allowed)
         firsts = [case.sorted[first] for first, _ in self.periods]
         completions = [(op["time"], op["time"]) for op in firsts if op["process"] == "nemesis" and op["type"] == "ok"]
         stretches = [stretch for idle in self.idle_times for stretch in outside(idle, completions)]

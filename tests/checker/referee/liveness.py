@@ -23,6 +23,7 @@ from tests.checker.referee.cluster import (
     latest,
     leads,
     named_epoch,
+    starts_small_fault,
 )
 from tests.checker.referee.time_account import (
     Account,
@@ -364,9 +365,11 @@ def may_have_converged(
 def interventions(case: Case) -> Iterator[Interval]:
     """The starts of faults that did not fail, and the beginnings of the phase `end`."""
     invoked: dict[str, float] = {}
-    for op in case.sorted:
+    for op, snapshot in zip(case.sorted, case.snapshots, strict=True):
         if op["process"] == "nemesis" and op["value"]["step"] == "start":
             begin = invoked.pop(op["value"]["fault"], op["time"])
+            if starts_small_fault(op, snapshot.faults):
+                continue
             if op["type"] == "invoke":
                 invoked[op["value"]["fault"]] = op["time"]
             elif op["type"] != "fail":

@@ -8,7 +8,7 @@ from functools import cached_property
 from itertools import accumulate
 
 from tests.checker.referee.case import Case
-from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Period, impairs
+from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Period, impairs, starts_small_fault
 
 Hosts = frozenset[str]
 
@@ -182,8 +182,9 @@ class Account:
             and last.phase != "end"
             and not (last.faults.under_way and last.conditions)
             and not any(
-                op["type"] == "ok" and op["value"]["step"] == "start" and op["value"].get("evidence")
-                for op in case.sorted[first + 1 : over + 1]
+                op["value"].get("evidence") and not starts_small_fault(op, case.snapshots[n].faults)
+                for n, op in enumerate(case.sorted[first + 1 : over + 1], first + 1)
+                if op["type"] == "ok" and op["value"]["step"] == "start"
             )
         )
 

@@ -265,7 +265,7 @@ def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None
     assert [server.text for server in stretch.servers] == [
         "n1 was down for 8.09 s (kill f1).",
         "n2 was paused for 8.00 s (pause f2).",
-        "n3 followed n1 for 980 ms, without hearing from it (kill f1); "
+        "n3 followed n1 for 980 ms, out of contact with it (kill f1); "
         "it campaigned up to term 9 for 7.02 s, with no answers from n1 and n2 (kill f1, pause f2).",
     ]
 

@@ -1,0 +1,58 @@
+"""With a lease too, a fault explains only the time without a takeover that it can cause."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.checker.lease_story import LeaseStory
+
+
+def idle(stores: int = 1, killed: bool = True, **run: Any) -> LeaseStory:
+    """The first candidate acts until 10 s, and nobody does until 205 s."""
+    story, holder, successor = LeaseStory(stores), f"n{stores + 1}", f"n{stores + 2}"
+    story.ops[0].value |= {"known_limits": []} | run
+    story.acts(holder, 1, 10)
+    if killed:
+        story.kill(holder, 10.1, 200)
+    story.acts(successor, 205, 230)
+    return story
+
+
+@pytest.mark.parametrize(
+    ("effect", "valid"),
+    [({"disk": ["n2"]}, "unknown"), ({"drops": {"n2": ["n3"]}}, "unknown"), ({"disk": ["n1"]}, True)],
+    ids=["a follower", "a link between followers", "the leader"],
+)
+def test_something_gray_in_the_store_explains_it_only_at_its_leader(effect: Any, valid: Any, tmp_path: Path) -> None:
+    (story := idle(stores=3)).effect("some", [effect], 5, 200)
+    assert story.finish(230).check(tmp_path).valid == valid
+
+
+@pytest.mark.parametrize(("drift", "valid"), [(0.15, "unknown"), (1, True)])
+def test_the_clock_of_the_store_explains_the_time_that_it_lost(drift: float, valid: Any, tmp_path: Path) -> None:
+    (story := idle()).effect("clock", [{"clock": ["n1"]}], 5, 200, size={"drift": drift})
+    assert story.finish(230).check(tmp_path).valid == valid
+
+
+@pytest.mark.parametrize("killed", [True, False])
+def test_a_gray_holder_can_keep_its_lease_only_while_it_runs(killed: bool, tmp_path: Path) -> None:
+    (story := idle(killed=killed)).effect("clock", [{"clock": ["n2"]}], 5, 200, size={"drift": 0.3})
+    assert story.finish(230).check(tmp_path).broken == ["takeover"] * killed
+
+
+@pytest.mark.parametrize(("jump_s", "broken"), [(60, ["takeover"]), (3600, [])])
+def test_a_dead_holder_may_have_dated_its_lease_by_a_wrong_clock(jump_s: int, broken: Any, tmp_path: Path) -> None:
+    (story := idle()).effect("clock", [{"clock": ["n2"]}], 5, 200, size={"delay_s": jump_s})
+    assert story.finish(230).check(tmp_path).broken == broken
+
+
+@pytest.mark.parametrize("effect", [{"degraded": {"n1": ["n3", "n4"]}}, {"disk": ["n1"]}])
+@pytest.mark.parametrize(("known_limits", "valid"), [(None, "unknown"), ([], True)])
+def test_in_an_old_history_a_fault_that_may_have_been_small_explains_nothing(
+    effect: Any, known_limits: Any, valid: Any, tmp_path: Path
+) -> None:
+    (story := idle(known_limits=known_limits)).effect("some", [effect], 5, 200)
+    assert story.finish(230).check(tmp_path).valid == valid
