@@ -314,11 +314,13 @@ class LeaseRecord:
         return list(filter(reaches_store, unimpaired)) if voters else unimpaired
 
     def _gray(self, active: int) -> list[str]:
-        """The candidates that are not down, and have a gray clock, disk, or link to the store."""
-        effects = self.cluster.effects
+        """The candidates with a gray clock, disk, or link to the store, unless they are down or cut off from it."""
+        effects, voters = self.cluster.effects, self.cluster.voter_set.voters
         gray = effects.of_kind("clock", active) | effects.of_kind("disk", active)
         if degraded := active & effects.all_of("degraded"):
-            peers = self.cluster.voter_set.voters or effects.downs
+            peers = voters or effects.downs
             apart_from, _ = effects.cut_links(degraded, degraded=True)
             gray |= sum(effects.down[h] for h in self.candidates if apart_from[effects.position[h]] & peers)
-        return [host for host in self.candidates if gray & ~active & effects.down[host]]
+        cut_from, _ = effects.cut_links(active)
+        reaching = [host for host in self.candidates if not voters or voters & ~cut_from[effects.position[host]]]
+        return [host for host in reaching if gray & ~active & effects.down[host]]

@@ -39,7 +39,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.promises import gray_failures
 from onethrone.checker.promises.convergence import Convergence, bound_ns
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Promise, Violations, ViolationType, by_number
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, not_reported, seconds
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, not_reported, seconds
 from onethrone.checker.schema import SORTED_TYPES, FaultOp, Phase
 from onethrone.checker.time_account import SPANS_MAX, WaitingStretch
 
@@ -178,6 +178,7 @@ class Availability:
         self._follows_leaders = cluster.run.leader_reads
         self._health: GroupHealth | None = None
         self._convicted: list[Excuse] = []
+        self._limited: list[Excuse] = []
         self._must_try = cluster.run.client_timeout_s is not None
         """Whether the clients try all the time.  Those of earlier versions did not record failed connections."""
 
@@ -281,7 +282,7 @@ class Availability:
         cluster = self.cluster
         self.window.until = min(self.window.until, cluster.now)
         self._find_gaps(self.window)
-        self._convicted = _convicted_outages(convergence) if self._gaps else []
+        self._convicted, self._limited = _outages(convergence) if self._gaps else ([], [])
         endings = [gap for recovery in self._recoveries.values() if (gap := self._last_gap(recovery))]
         if cluster.writes.last == -FOREVER or not (self._gaps or endings):
             return
@@ -362,6 +363,7 @@ class Availability:
             hosts = self._hosts(gap)
             stretch = WaitingStretch(frozenset(hosts), gap.since)
             stretch.until, stretch.pending = gap.until, gap.window.failed_steps
+            stretch.brief = [outage._replace(restarts=False) for outage in self._limited]  # that time does not count
             if any(one.since < gap.until and gap.since < one.until for one in self._convicted):
                 stretch.code, stretch.in_doubt = "leaderless", "it had no leader, which another promise reports"
             elif not gap.window.connected:
@@ -384,13 +386,16 @@ class Availability:
                 yield Reason("no-recovery", message), self._must_try or failed
 
 
-def _convicted_outages(convergence: Convergence) -> list[Excuse]:
-    """Returns the times without a leader that break a promise.  One within a known limit does not."""
+def _outages(convergence: Convergence) -> tuple[list[Excuse], list[Excuse]]:
+    """Returns the times without a leader that break a promise, and those that a known limit covers."""
     suspects, gray = convergence.close(), gray_failures.judge(convergence)
     apply_limits(gray, convergence.cluster.run)
-    times = [violation.time for violation in (*convergence.violations.listed, *gray.violations)]
-    convicted = [suspect for suspect in suspects if any(suspect.since <= time <= suspect.until for time in times)]
-    return [Excuse(suspect.since, suspect.until, True) for suspect in convicted]
+
+    def spans(violations: list[Violation]) -> list[Excuse]:
+        outages = [one for one in suspects if any(one.since <= each.time <= one.until for each in violations)]
+        return [Excuse(suspect.since, suspect.until, True) for suspect in outages]
+
+    return spans([*convergence.violations.listed, *gray.violations]), spans(gray.known_limits)
 
 
 def failed_tries(ops: Iterable[Op], timeout_ns: int) -> Iterator[Try]:

@@ -139,6 +139,19 @@ def test_a_known_limit_covers_it(tmp_path: Path) -> None:
     assert (verdict.valid, [outage.code for outage in verdict.known_limits]) == (True, ["not-serving"])
 
 
+@pytest.mark.parametrize(("served_at", "valid"), [(20, True), (28, "unknown")])
+def test_the_outage_that_a_known_limit_covers_leaves_no_doubt_but_a_longer_gap_does(
+    served_at: float, valid: Any, tmp_path: Path
+) -> None:
+    story = serving((10, served_at), known_limits=[{"kind": "disk-slow", "role": "leader"}])
+    story.fault("f1", "disk-slow", [{"disk": ["n3"]}], begin=9, end=29, hosts=["n3"])
+    for host in story.hosts:
+        story.state(host, at=10.1)
+    story.elect("n3", epoch=2, at=19.5)
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, [outage.code for outage in verdict.known_limits]) == (valid, ["gray-outage"])
+
+
 def test_a_write_through_any_server_ends_the_wait(tmp_path: Path) -> None:
     story = refuse(serving((10, 19.5)), range(11, 19), "n2")
     story.fault("f1", "disk-slow", [{"disk": ["n1"]}], begin=9, end=21, hosts=["n1"])

@@ -43,6 +43,12 @@ def test_a_gray_holder_can_keep_its_lease_only_while_it_runs(killed: bool, tmp_p
     assert story.finish(230).check(tmp_path).broken == ["takeover"] * killed
 
 
+def test_a_gray_holder_that_is_cut_off_cannot_keep_its_lease(tmp_path: Path) -> None:
+    (story := idle(killed=False)).effect("clock", [{"clock": ["n2"]}], 5, 200, size={"drift": 0.3})
+    story.cut_off("n2", 10.1, 200)
+    assert story.finish(230).check(tmp_path).broken == ["takeover"]
+
+
 @pytest.mark.parametrize(("jump_s", "broken"), [(60, ["takeover"]), (3600, [])])
 def test_a_dead_holder_may_have_dated_its_lease_by_a_wrong_clock(jump_s: int, broken: Any, tmp_path: Path) -> None:
     (story := idle()).effect("clock", [{"clock": ["n2"]}], 5, 200, size={"delay_s": jump_s})

@@ -219,6 +219,11 @@ def availability(case: Case) -> str:
     recoveries = [service.recovery(phase) for phase in ("majority", "everyone")]
     gaps = list(service.long_gaps())
     convicted = convicted_times(case) if gaps else []
+    limited = [
+        time
+        for span, expiry, time in (judge_windows(case, gray=True)[0] if gaps and case.ensemble.has_sizes else ())
+        if is_excused(case, span, expiry, time, convergence_bound(case))
+    ]
     ran_out: list[float] = []
     unknown, untested = "failed" in recoveries, "untried" in recoveries
     for window, gap in gaps:
@@ -230,7 +235,7 @@ def availability(case: Case) -> str:
                 ran_out.append(expiry)
             elif not case.ensemble.has_sizes or case.of_time([expiry], unknown=False, tested=True) != INVALID:
                 unknown = True
-        stretch = Stretch(window.members or frozenset(case.ensemble.voters), gap, window.failed)
+        stretch = Stretch(window.members or frozenset(case.ensemble.voters), gap, window.failed, limited)
         if not expiries and not explains(case, stretch, service.bound):
             untested = True
             unknown |= any(

@@ -90,6 +90,9 @@ class Takeover:
     def is_gray(self, host: str, effects: Effects) -> bool:
         peers = self.case.voters or self.case.candidates
         lossy = any(effects & {("degraded", host, peer), ("degraded", peer, host)} for peer in peers)
+        cuts = [effects & {("drops", host, voter), ("drops", voter, host)} for voter in self.case.voters]
+        if cuts and all(cuts):
+            return False
         return (lossy or bool(effects & {("clock", host), ("disk", host)})) and ("down", host) not in effects
 
     def is_slight(self, n: int) -> bool:
