@@ -264,6 +264,8 @@ class GroupJudge:
         if rule == "corrupt read":
             spread = [f for b in self.breaches if b.since <= time for f in b.causes if f.corrupt_until >= b.since]
             return spread + [f for f in corrupt if f.host in violation.servers or not violation.servers]
+        if rule == "refusal":  # a write can depend on a lost one, as a node of ZooKeeper does on its parent
+            return self.causes_by(violation.time) + self._causes_of_outage(violation, corrupt)
         return self._causes_of_outage(violation, corrupt) if rule == "outage" else []
 
     def causes_by(self, time: int) -> list[Forgetting]:

@@ -423,7 +423,7 @@ NOT_SERVING = ViolationType(
     damage=lambda of: f"No write succeeded for {of.duration} with a healthy majority",
     rank=17,
     extent=by_number("duration_s"),
-    data_fault_rule="outage",
+    data_fault_rule="refusal",
 )
 
 

@@ -124,7 +124,7 @@ Proof = Literal["presence", "order", "adjacency", "absence"]
 there; the order of one host's reports; that a host reported nothing between two of them; or a report that never came.
 """
 
-DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage"]
+DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
 """The ways in which a fault that changed a server's data can explain a violation (`checker.forgetting.judge`)."""
 
 

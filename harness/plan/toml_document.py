@@ -94,7 +94,8 @@ def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
     hosts = document.get("hosts")
     if isinstance(hosts, dict) and (count := hosts.pop("lab", 0)):
         hosts |= {"simulated": count} if simulated else {"make": hosts.get("make") or f"lab:{count}"}
-        return {f"lab = {count}": f'make = "lab:{count}"'}
+        shown = count if type(count) is int and count < 10**6 else "N"  # anything else is refused later
+        return {f"lab = {shown}": f'make = "lab:{shown}"'}
     return {}
 
 

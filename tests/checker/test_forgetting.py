@@ -306,6 +306,15 @@ def test_corrupt_data_excuses_no_outage_if_the_others_are_a_quorum_without_a_lea
     assert outcome(story.finish(30).check(tmp_path))[:2] == (False, {"no-leader"})
 
 
+@pytest.mark.parametrize("breach", [False, True])
+def test_refused_writes_are_damage_only_if_a_leader_may_lack_what_they_build_on(tmp_path: Path, breach: bool) -> None:
+    story = elected_by_a_wiped_server() if breach else wiped_follower()
+    for value in range(20, 40):
+        story.create(value, at=value, type="fail", server="n3")
+    expected = is_damage("not-serving") if breach else counts("not-serving")
+    assert outcome(story.finish(40).check(tmp_path)) == expected
+
+
 def test_after_a_loss_one_final_read_cannot_prove_the_loss_of_a_later_write(tmp_path: Path) -> None:
     story = elected_by_a_wiped_server()
     story.create(4, at=9)

@@ -319,6 +319,7 @@ def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path)
 @pytest.mark.browser
 def test_an_overlap_of_several_leaderships_has_one_label(open_report: Open, tmp_path: Path) -> None:
     script = Script().acts("n2", 3, 40).add(40.1, "n2", "lead", {}).acts("n2", 40.2, 60).acts("n3", 3.1)
+    script.pause("n1", 2, 2.5)  # an overlap before any fault would be unknown
     page = open_report(script.write(tmp_path), check(tmp_path))
     page.wait_for_function("() => performance.getEntriesByName('ready').length")
     assert len([label for label in drawn_labels(page, "0") if "both" in label]) == 1
