@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.leaderships import earliest
-from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord
+from onethrone.checker.leases.record import BACKOFF_MAX_NS, ClockFault, LeaseRecord
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.results import Reason, seconds
 
@@ -38,6 +38,7 @@ EXCUSES = {
 """Each value of `Violation.excuse`, and a clause for it that follows "after"."""
 
 LEASE_ASSUMED = "lease-assumed"
+UNSIZED_CLOCK = Reason("old-history", "a clock was wrong, and this history does not say by how much")
 
 
 class Stall(NamedTuple):
@@ -92,6 +93,9 @@ class Excuses:
         if until - since - covered_ns > allowance_ns:
             return Judgment(None, covered_ns, self._doubt_about_accusing(hosts, since, until, allowance_ns))
         excuse = next((name for name, spans in by_excuse if Spans(spans).covered_ns(since, until)), "stalled")
+        without_clocks_ns = until - since - _union(by_excuse[:-1]).covered_ns(since, until)
+        if without_clocks_ns > allowance_ns and any(f.size is None for f in self._clock_faults(hosts, since, until)):
+            return Judgment(excuse, covered_ns, UNSIZED_CLOCK)
         return Judgment(excuse, covered_ns, self._doubt_about_acquitting(hosts, since, until, allowance_ns))
 
     def _stalls_of(self, host: str) -> list[Stall]:
@@ -134,14 +138,17 @@ class Excuses:
         covers = [("outlived" if self._lease.probed else "paused", paused), *others]
         return [*covers, ("clock", self._clock_errors(hosts, since, until, _union(covers)))]
 
-    def _clock_errors(self, hosts: Sequence[str], since: int, until: int, covered: Spans) -> list[Span]:
-        """The earliest parts of the suspect time that only wrong clocks cover, as far as their errors add up."""
+    def _clock_faults(self, hosts: Sequence[str], since: int, until: int) -> list[ClockFault]:
         concerned = {*hosts, *self._record.cluster.voters}
-        faults = [
+        return [
             fault
             for fault in self._record.clock_faults
             if fault.since <= until and fault.until + self._tail_ns >= since and concerned.intersection(fault.hosts)
         ]
+
+    def _clock_errors(self, hosts: Sequence[str], since: int, until: int, covered: Spans) -> list[Span]:
+        """The earliest parts of the suspect time that only wrong clocks cover, as far as their errors add up."""
+        faults = self._clock_faults(hosts, since, until)
         wrong = Spans((fault.since, fault.until + self._tail_ns) for fault in faults)
         left_ns, parts = sum(fault.error_ns(until) for fault in faults), []
         for gap_since, gap_until in covered.gaps(since, until) if faults else ():

@@ -547,7 +547,7 @@ def test_a_probe_that_fails_ends_a_leadership(judge: Judge) -> None:
 ])  # fmt: skip
 def test_a_wrong_clock_is_an_excuse(host: str, jump: bool, stops_at: float, expected: str, judge: Judge) -> None:
     story = handover(stops_at)
-    story.effect("clock", [{"clock": [host]}], 12, 30, runs_ordinarily=jump)
+    story.effect("clock", [{"clock": [host]}], 12, 30, runs_ordinarily=jump, size={"delay_s": 60})
     assert judge(story) == expected
 
 
@@ -560,6 +560,8 @@ def test_a_wrong_clock_is_an_excuse(host: str, jump: bool, stops_at: float, expe
     ("n1", {"delay_s": 2}, 23, "overlap"),
     ("n1", {"delay_s": 3600}, 41, "overlap"),
     ("n4", {"drift": 3}, 21, "overlap"),
+    ("n2", None, 27, "unknown: old-history"),
+    ("n2", None, 41, "overlap"),
 ])  # fmt: skip
 def test_a_clock_excuses_only_what_it_gained_or_lost(
     host: str, size: Any, stops_at: float, expected: str, judge: Judge

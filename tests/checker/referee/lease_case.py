@@ -324,17 +324,20 @@ class Suspect:
             excuses += [("no-store", (a, b + min(b - a, BACKOFF_MAX) + case.takeover)) for a, b in apart]
         return excuses + [("clock", time) for time in self.by_clocks([time for _, time in excuses])]
 
-    def by_clocks(self, covered: list[Interval]) -> Iterator[Interval]:
-        case, errors, times = self.case, 0.0, []
+    def clock_faults(self) -> Iterator[tuple[Value | None, Interval]]:
+        case = self.case
         for hosts, size, (begin, end) in case.clock_faults:
             if hosts & {*self.hosts, *case.voters} and touch((begin, end + case.tail), (self.since, self.until)):
-                times.append((begin, end + case.tail))
-                if size is None:
-                    errors = FOREVER
-                else:
-                    errors += round(
-                        size.get("delay_s", 0) * 1e9 + size.get("drift", 0) * (min(end, self.until) - begin)
-                    )
+                yield size, (begin, end)
+
+    def by_clocks(self, covered: list[Interval]) -> Iterator[Interval]:
+        errors, times = 0.0, []
+        for size, (begin, end) in self.clock_faults():
+            times.append((begin, end + self.case.tail))
+            if size is None:
+                errors = FOREVER
+            else:
+                errors += round(size.get("delay_s", 0) * 1e9 + size.get("drift", 0) * (min(end, self.until) - begin))
         right = outside((self.since, self.until), times)
         for begin, end in outside((self.since, self.until), [*covered, *right]):
             if errors > 0 and begin < end:
@@ -362,6 +365,10 @@ class Suspect:
     def depends_on_the_lease(self) -> bool:
         long_stalls = [stall for stall in self.stalls if stall in self.long or stall.period is None]
         return self.case.assumed and any(begin <= self.since <= end for _, (begin, end) in self.excuses(long_stalls))
+
+    def needs_an_unsized_clock(self) -> bool:
+        others = [time for name, time in self.excuses(self.long) if name != "clock"]
+        return self.uncovered(others) > self.allowance and any(size is None for size, _ in self.clock_faults())
 
     def is_only_starved(self) -> bool:
         grace = self.case.grace
