@@ -9,6 +9,7 @@ effect                          while it may be active                  while it
 `{"paused": ["n1"]}`            n1 is unhealthy                         n1 is silent, and keeps its state
 `{"clock": ["n1"]}`             n1 is unhealthy
 `{"disk": ["n1"]}`              n1 is unhealthy
+`{"cpu": ["n1"]}`               n1 is unhealthy
 `{"data": ["n1"]}`              n1 is unhealthy, and may lose what it
                                 had stored (`checker.forgetting`)
 `{"drops": {"n1": ["n2"]}}`     n1 may not receive from n2              n1 does not receive from n2
@@ -36,7 +37,9 @@ import operator
 from collections.abc import Iterable
 from typing import Any
 
-ON_HOSTS = ("down", "paused", "clock", "disk", "data")
+ON_HOSTS = ("down", "paused", "clock", "disk", "data", "cpu")
+SLOWING = ("clock", "disk", "cpu")
+"""The effects on a host under which its server goes on, but may be late."""
 ON_LINKS = ("drops", "degraded")
 
 MEMO_MAX = 1000
@@ -44,7 +47,7 @@ MEMO_MAX = 1000
 
 Effect = tuple[str, ...]
 """One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("data", host),
-("drops", receiver, sender), ("degraded", receiver, sender), or ("unknown", name).
+("cpu", host), ("drops", receiver, sender), ("degraded", receiver, sender), or ("unknown", name).
 """
 
 
@@ -148,6 +151,17 @@ class Effects:
     def paused(self, effects: int) -> int:
         """Returns the set of hosts that these effects pause."""
         return effects >> self.first["paused"] & self.downs
+
+    def stalled(self, effects: int) -> int:
+        """Returns the set of hosts that these effects pause, for all or for a share of the time."""
+        return (effects >> self.first["paused"] | effects >> self.first["cpu"]) & self.downs
+
+    def slowed(self, effects: int) -> int:
+        """Returns the set of hosts on which one of these effects is `SLOWING`."""
+        hosts = 0
+        for kind in SLOWING:
+            hosts |= self.of_kind(kind, effects)
+        return hosts
 
     def unhealthy(self, effects: int) -> int:
         """Returns the set of hosts whose servers these effects may impair.  An unknown effect may impair all."""

@@ -1,7 +1,7 @@
 """Which faults are too small to excuse anything (docs/judging.md, "Small, gray, down").
 
-The model.  A fault that disturbs a link, a clock or a disk may state its `Size`.  The sizes of the faults on one link,
-or on one clock or disk, add up.  While the sum is within the limits below, those effects are *small*: the checkers
+The model.  A fault that disturbs a link, a clock, a disk or a CPU may state its `Size`.  The sizes of the faults on one
+of these add up.  While the sum is within the limits below, those effects are *small*: the checkers
 ignore them, and the bounds grow by what they can add.  A greater sum is *gray*, and so is a fault without a size.
 
 =========  =================================================  =====================================================
@@ -26,7 +26,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final
 
-from onethrone.checker.fault_effects import MEMO_MAX
+from onethrone.checker.fault_effects import MEMO_MAX, SLOWING
 from onethrone.checker.schema import FaultOp, RunOp, Size
 
 LOSS_MAX: Final = 0.02
@@ -75,7 +75,7 @@ class SmallFaults:
     def __init__(self, run: RunOp) -> None:
         self.effects = 0
         """The effects that may be active, and are small."""
-        self._gradual = run.effects.all_of("degraded", "disk", "clock")
+        self._gradual = run.effects.all_of("degraded", *SLOWING)
         """The effects that can be small."""
         self._detection_ns = min(run.detection_ns, run.lease.duration_ns // 4) if run.lease else run.detection_ns
         """A candidate gives up on a request long before its lease ends, whatever the store's own timeouts are."""

@@ -183,7 +183,7 @@ class FaultState:
         self.stopped_at: dict[str, int] = {}
         """The latest time, in ns, of the last `stopped` of each host."""
         self.paused_at: dict[str, int] = {}
-        """The time, in ns, at which a pause of each server last became possible."""
+        """The time, in ns, at which a pause or a throttle of each server last became possible, after neither was."""
         self.released_at: dict[str, int] = {}
         """The earliest time, in ns, of the last op after which a `down` of each server was no longer sure."""
         self.last_stop = -FOREVER
@@ -248,7 +248,7 @@ class FaultState:
             return False
         if op.type == "ok" and value.step == "stop" and (restarted := possible & ~self.possible & self.effects.downs):
             self._set_running(restarted, True)  # that is verified, whether or not they report it
-        if paused := self.effects.paused(self.possible & ~possible):
+        if paused := self.effects.stalled(self.possible) & ~self.effects.stalled(possible):
             self.paused_at.update(dict.fromkeys(self.effects.hosts_in(paused), op.time))
         self._derive_hosts()
         return True

@@ -2,7 +2,7 @@
 
 The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
 
-    class     "skewed clock", "bad disk", "one-way cut", "partial partition", "bad port" or "bad link"
+    class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port" or "bad link"
     members   the gray servers;   links   the gray links, each as [sender, receiver]
     role      "leader" if a server that it was aimed at led when it began; otherwise "follower"
     shape, port   as in its op;   until   when it ended, in nanoseconds of the run
@@ -39,7 +39,7 @@ KNOWN_LIMIT = "known-limit"
 TOO_OLD = Reason("old-history", "this history is from before gray faults were judged")
 
 LINKS_NAMED_MAX = 3
-_ON_HOSTS = {"clock": "skewed clock", "disk": "bad disk", "data": "bad disk"}
+_ON_HOSTS = {"clock": "skewed clock", "disk": "bad disk", "data": "bad disk", "cpu": "throttled CPU"}
 
 
 class GrayFault(NamedTuple):

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from onethrone.checker.fault_effects import SLOWING
 from onethrone.checker.fault_state import FaultState
 from onethrone.checker.schema import RunOp
 
@@ -226,7 +227,7 @@ class VoterSet:
         """Returns all effects on the voters that are neither offline nor cut off from the healthy majorities."""
         effects, (_, cut) = self.effects, self.effects.cut_links(sure)
         hosts = sum(group for group in _components(self.voters & ~health.offline, cut) if group & health.connected)
-        on_hosts = sum(hosts << effects.first[kind] for kind in ("clock", "disk", "data"))
+        on_hosts = sum(hosts << effects.first[kind] for kind in (*SLOWING, "data"))
         return on_hosts | effects.between("drops", hosts) | effects.between("degraded", hosts)
 
     def partners(self, conditions: Conditions) -> dict[str, list[str]]:

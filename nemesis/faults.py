@@ -13,6 +13,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
     {"drops": {a: [b]}}         a drops whatever comes from b
     {"degraded": {a: [b]}}      what comes to a from b may be lost, late, doubled, reordered or damaged
     {"clock": [hosts]}          its clock does not run at the rate of true time, or leapt
+    {"cpu": [hosts]}            it runs for only a share of its time
     {"disk": [hosts]}           its disk takes no writes, or is slow
     {"data": [hosts]}           it may lose what it had stored
 

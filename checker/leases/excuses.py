@@ -6,7 +6,8 @@ as an overlap, is compared with the times that such causes cover.  The rules:
 1.  A pause that is long enough to cost the lease covers itself, and one grace after it.  More pauses earn no more.
 2.  A store that loses data, and a dead manager of a service that acts, cover themselves and a tail.
 3.  A bent clock covers as much of itself and a tail as it has gained or lost.  Another candidate's covers nothing.
-4.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
+4.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.  A throttled CPU
+    is one stall, as long as the delay that it causes.
 5.  A cut, a refusal, a slow store or a restart of the store excuses nothing.
 
 Example: the lease and the grace are 15 s.  A is paused from 0 to 25 s, and B takes over at 17 s.
@@ -23,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.leaderships import earliest
-from onethrone.checker.leases.record import BACKOFF_MAX_NS, ClockFault, LeaseRecord
+from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord, SizedFault
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.results import Reason, seconds
 
@@ -42,7 +43,7 @@ UNSIZED_CLOCK = Reason("old-history", "a clock was wrong, and this history does 
 
 
 class Stall(NamedTuple):
-    """A time in which a host was paused or starved, in nanoseconds of the run."""
+    """A time in which a host was paused, throttled or starved, in nanoseconds of the run."""
 
     since: int
     until: int
@@ -100,6 +101,10 @@ class Excuses:
 
     def _stalls_of(self, host: str) -> list[Stall]:
         stalls = [Stall(since, until, until - since, False) for since, until in self._record.spans("paused", host)]
+        for fault in self._record.sized_faults["cpu"]:
+            if host in fault.hosts:
+                delay_ns = FOREVER if fault.size is None else round(fault.size.delay_s * 1e9)
+                stalls.append(Stall(fault.since, fault.until, min(delay_ns, fault.until - fault.since), False))
         for period in self._record.cluster.fault_state.starvation.periods.get(host, []):
             length_ns = period.until - period.since if period.delay_ns is None else period.delay_ns
             stalls.append(Stall(period.earliest, period.latest, length_ns, True))
@@ -138,11 +143,11 @@ class Excuses:
         covers = [("outlived" if self._lease.probed else "paused", paused), *others]
         return [*covers, ("clock", self._clock_errors(hosts, since, until, _union(covers)))]
 
-    def _clock_faults(self, hosts: Sequence[str], since: int, until: int) -> list[ClockFault]:
+    def _clock_faults(self, hosts: Sequence[str], since: int, until: int) -> list[SizedFault]:
         concerned = {*hosts, *self._record.cluster.voters}
         return [
             fault
-            for fault in self._record.clock_faults
+            for fault in self._record.sized_faults["clock"]
             if fault.since <= until and fault.until + self._tail_ns >= since and concerned.intersection(fault.hosts)
         ]
 

@@ -61,8 +61,8 @@ class Period:
 
 
 @dataclass(slots=True)
-class ClockFault:
-    """A fault of the clocks of these hosts, from its first op to its end.  Times are nanoseconds of the run."""
+class SizedFault:
+    """A fault of the clocks or CPUs of these hosts, from its first op to its end.  Times are ns of the run."""
 
     hosts: list[str]
     size: Size | None
@@ -91,8 +91,8 @@ class LeaseRecord:
         self.ops: list[Op] = []
         """The candidates' `act`, `lead`, `want`, `started` and `stopped`, sorted."""
         self.periods: list[Period] = []
-        self.clock_faults: list[ClockFault] = []
-        """The small ones too."""
+        self.sized_faults: dict[str, list[SizedFault]] = {"clock": [], "cpu": []}
+        """By their effect.  The small ones too."""
         self.actors: set[str] = set()
         """The hosts that acted before the phase `end`."""
         self.ended: int | None = None
@@ -118,7 +118,7 @@ class LeaseRecord:
         self._backoff_until = dict.fromkeys(self.candidates, -FOREVER)
         self._drops_of = {host: self._drops_that_concern(host) for host in self.candidates}
         self._fault_state = (0, 0, 0, 0)
-        self._bending: dict[str, ClockFault] = {}
+        self._open: dict[tuple[str, str], SizedFault] = {}
         self._losing: set[str] = set()
         """The faults that may lose synced data now."""
         self._exited: set[str] = set()
@@ -207,18 +207,23 @@ class LeaseRecord:
             self.last_step = op.time
         if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
             self._losing.discard(step.fault)
-            if step.fault in self._bending:
-                self._bending.pop(step.fault).until = op.time
         elif step.forgets:
             self._losing.add(step.fault)
-        clocks = self.cluster.effects.of_kind("clock", step.effects_after)
-        if clocks and step.step == "start" and op.type != "fail" and step.fault not in self._bending:
-            self._bending[step.fault] = ClockFault(self.cluster.effects.hosts_in(clocks), step.size, op.time)
-            self.clock_faults.append(self._bending[step.fault])
+        for effect in self.sized_faults:
+            self._note_sized_fault(op, step, effect)
         if (op.type, step.step) == ("ok", "start") and step.has_evidence:
             self._verified_at.setdefault(step.fault, op.time)
         elif step.step == "stop" and step.fault in self._verified_at:
             self._longest_fault_ns = max(self._longest_fault_ns, op.time - self._verified_at.pop(step.fault))
+
+    def _note_sized_fault(self, op: Op, step: FaultOp, effect: str) -> None:
+        key, hosts = (effect, step.fault), self.cluster.effects.of_kind(effect, step.effects_after)
+        if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
+            if key in self._open:
+                self._open.pop(key).until = op.time
+        elif hosts and step.step == "start" and key not in self._open:
+            self._open[key] = SizedFault(self.cluster.effects.hosts_in(hosts), step.size, op.time)
+            self.sized_faults[effect].append(self._open[key])
 
     def _note_effects(self, time: int) -> None:
         cluster, switches = self.cluster, self._switches
@@ -292,14 +297,15 @@ class LeaseRecord:
         leaders = sum(effects.down[host] for host in cluster.followers)
         if conditions.healthy and leaders & ~(conditions.connected | offline):  # a gray leader may answer too late
             return FAULTED
-        on_store = voter_set.voters << effects.first["disk"] | effects.between("degraded", voter_set.voters)
+        on_store = voter_set.voters << effects.first["disk"] | voter_set.voters << effects.first["cpu"]
+        on_store |= effects.between("degraded", voter_set.voters)
         return UNOBSERVED if self._able(verified & ~on_store, conditions.connected) else FAULTED
 
     def _able(self, active: int, members: int) -> list[str]:
         """The candidates that can take over under the `active` effects, if these servers of the store serve."""
         run, effects = self.cluster.run, self.cluster.effects
         voters = self.cluster.voter_set.voters
-        slow = effects.of_kind("clock", active) | effects.of_kind("disk", active)
+        slow = effects.slowed(active)
         if active >> effects.unknown_from or slow & voters or active & effects.between("degraded", voters):
             return []
         cut_from, _ = effects.cut_links(active)
@@ -314,9 +320,9 @@ class LeaseRecord:
         return list(filter(reaches_store, unimpaired)) if voters else unimpaired
 
     def _gray(self, active: int) -> list[str]:
-        """The candidates with a gray clock, disk, or link to the store, unless they are down or cut off from it."""
+        """The candidates with a gray clock, disk, CPU or link to the store, unless they are down or cut off."""
         effects, voters = self.cluster.effects, self.cluster.voter_set.voters
-        gray = effects.of_kind("clock", active) | effects.of_kind("disk", active)
+        gray = effects.slowed(active)
         if degraded := active & effects.all_of("degraded"):
             peers = voters or effects.downs
             apart_from, _ = effects.cut_links(degraded, degraded=True)

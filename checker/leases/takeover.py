@@ -145,7 +145,7 @@ class _Takeover:
 
     def _clock_error_ns(self, act: Op) -> int:
         """What the clock of the last holder had gained or lost at its last act.  It may have dated its lease so."""
-        faults = [fault for fault in self._record.clock_faults if fault.since <= act.time <= fault.until]
+        faults = [fault for fault in self._record.sized_faults["clock"] if fault.since <= act.time <= fault.until]
         return sum(fault.error_ns(act.time) for fault in faults if act.process in fault.hosts)
 
     def _ready_at(self, host: str, opened: int, retries_at: int) -> int:
@@ -211,7 +211,7 @@ class _Takeover:
         if doubtful:
             return Reason("in-doubt", "a fault may have been active that was never verified")
         recovered_by = since + run.boot_ns + convergence_bound_ns(run)
-        for fault in self._record.clock_faults:
+        for fault in self._record.sized_faults["clock"]:
             if (
                 fault.size is not None
                 and fault.since < until

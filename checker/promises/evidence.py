@@ -190,7 +190,7 @@ class Evidence:
         if ended.f != "stopped" or ended.value.how not in ("signal", "power") or kind in leadership.partial:
             return False
         host, ran_until = str(ended.process), ended.earliest
-        if ("paused", host) in self.cluster.possible:
+        if not self.cluster.possible.isdisjoint([("paused", host), ("cpu", host)]):
             ran_until = min(ran_until, self.cluster.fault_state.paused_at[host])
         return leadership.required_since[kind].latest > ran_until - GRACE_NS
 

@@ -10,6 +10,7 @@ from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from typing import Any, NamedTuple
 
+from onethrone.checker.fault_effects import SLOWING
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.nemesis.faults import KINDS
 
@@ -26,7 +27,7 @@ class Impact(NamedTuple):
     down: frozenset[str]
     paused: frozenset[str]
     impaired: frozenset[str]
-    """The hosts whose clocks or disks it hit."""
+    """The hosts whose clocks, disks or CPUs it hit."""
     asked: frozenset[str]
     """The hosts whose servers it asked to step down."""
     cut: Links
@@ -68,7 +69,7 @@ def _impact(fault: InjectedFault, until: int) -> Impact:
         pairs = {(host, peer) for host, peers in by_host for peer in peers if peer != host}
         return frozenset(pairs | {(peer, host) for host, peer in pairs})
 
-    on_hosts = hosts("down"), hosts("paused"), hosts("clock", "disk")
+    on_hosts = hosts("down"), hosts("paused"), hosts(*SLOWING)
     asked = frozenset(fault.targets if _request(fault).get("do") == "step-down" else ())
     return Impact(fault, fault.since, until, *on_hosts, asked, links("drops"), links("degraded"))
 

@@ -48,7 +48,6 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
-from onethrone.nemesis.kinds.backends import FAKETIME
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -309,14 +308,16 @@ class Deployment:
         """The server of a release, as the injector starts it."""
         spec = release.system.server(host)
         command = spec.command
-        has_faketime = host in self._cluster.hosts_with(FAKETIME)
+        is_skewed = host in self._cluster.hosts_with(BACKENDS[command.clock_backend])
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
             "env": release.environment(host) | command.env,
             "stdout": command.output,
             "stderr": command.output,
-            "clock": command.clock if has_faketime else None,
+            "clock": command.clock if is_skewed else None,
+            "clock_backend": command.clock_backend,
+            "supervisor": command.takes_wrappers,
         }
         if spec.state_files:
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]

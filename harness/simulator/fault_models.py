@@ -25,9 +25,10 @@ from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.nemesis.faults import ResolvedFault
+from onethrone.nemesis.faults import Fault, ResolvedFault
 from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
+from onethrone.nemesis.kinds.cpu_throttle import period_ms
 from onethrone.nemesis.kinds.interface import Params
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
@@ -192,6 +193,38 @@ class Pause(FaultModel):
         del host.paused[resolved.fault.id]
         self.world.resume(host)
         done({"states": ["T" if host.paused else "R"]})
+
+
+class Throttle(FaultModel):
+    """The server is paused for a share of each period."""
+
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
+        self._active: set[tuple[str, str]] = set()
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        self._active.add((resolved.fault.id, host.name))
+        self._toggle(resolved.fault, host)
+        done({"states": ["T"]})
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        self._active.remove((resolved.fault.id, host.name))
+        if resolved.fault.id in host.paused:
+            del host.paused[resolved.fault.id]
+            self.world.resume(host)
+        done({"states": ["T" if host.paused else "R"]})
+
+    def _toggle(self, fault: Fault, host: SimulatedHost) -> None:
+        if (fault.id, host.name) not in self._active:
+            return
+        percent = fault.params["percent"]
+        if fault.id in host.paused:
+            del host.paused[fault.id]
+            self.world.resume(host)
+        else:
+            host.paused[fault.id], percent = None, 100 - percent
+            self.world.pause(host)
+        self.world.at(self.world.now + round(period_ms(fault.params) * MS * percent / 100), self._toggle, fault, host)
 
 
 class FullDisk(FaultModel):

@@ -34,6 +34,7 @@ from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.throttle import Throttle
 from onethrone.nemesis.injector.volume import Volume
 
 CLOCK_GAP_S = 0.06
@@ -48,6 +49,8 @@ DRIFT_VERIFY_S = 0.25
 """Seconds until a drift is read back."""
 CLOCK_RETRY_S = 5.0
 """Maximum seconds to retry for two readings between which no other fault changes the clock."""
+CLOCK_SEARCH_S = 0.1
+"""Seconds between two searches for new processes, whose vDSO does not have the skew yet."""
 RELEASE_S = 8.0
 """Maximum seconds from the start of an upgraded server until one of its processes runs the new release."""
 IMPORTS_S = 1.0
@@ -221,10 +224,21 @@ class ClockAction(Action):
         }
         server.clock.set(fault_id, change)
         self.host.update_watchdog()
-        server.nudge()
+        self.host.later(CLOCK_SEARCH_S, lambda: self._search(server, fault_id))
         if change["change"] == "strobe":
             self.host.later(change["period_ms"] / 1000, lambda: self._strobe(server, fault_id, change["period_ms"]))
         return (yield from self._read_clock(server))
+
+    def _search(self, server: ServerProcess, fault_id: str) -> None:
+        """The timer that skews the processes that start meanwhile; ends with the fault."""
+        if server.clock is None or fault_id not in server.clock.faults:
+            return
+        try:
+            server.spread_skew()
+        except Refused as error:
+            self.host.notify("skew-failed", fault=fault_id, error=str(error))
+            return
+        self.host.later(CLOCK_SEARCH_S, lambda: self._search(server, fault_id))
 
     def _strobe(self, server: ServerProcess, fault_id: str, period_ms: float) -> None:
         """A strobe's timer: leap and stop again; ends with the fault."""
@@ -234,37 +248,43 @@ class ClockAction(Action):
         try:
             if clock.strobe_ms() == period_ms:
                 clock.leap()
-        except OSError as error:
+                server.spread_skew()
+        except (Refused, OSError) as error:
             self.host.notify("strobe-failed", fault=fault_id, error=str(error))
             return
         self.host.later(period_ms / 1000, lambda: self._strobe(server, fault_id, period_ms))
 
     def _read_clock(self, server: ServerProcess) -> Operation:
-        """Evidence of the current skew, from the server's own clock or a probe's.  Raises Refused if it is wrong."""
+        """Put the skew in force, and read it from the server's own clock or a probe's.  Raises Refused."""
         clock, until = server.clock, time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
         assert clock is not None
         while True:
+            yield from _spread_skew(server)
             proc, skew = server.proc, clock.skew
-            if proc is None:
+            patched = next(iter(clock.in_vdso(server.own_processes())), None)
+            if proc is None or not (patched or clock.has_library):
                 return {"pid": None, "down": True}
             address = server.definition.get("clck")
             readings = None
             if address and not server.paused:
                 readings = yield from _query_clock(address)
             source = "the server" if readings else "a probe"
-            if readings is None:
-                readings = yield from faketime.probe(clock, proc.pid, CLOCK_GAP_S)
+            try:
+                readings = readings or (yield from faketime.probe(clock, proc.pid, CLOCK_GAP_S, patched))
+            except ProcessLookupError:
+                if time.monotonic() > until:
+                    raise Refused("no process of the server lives long enough to have its clock read") from None
+                continue
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
             unchanged = clock.skew == skew and server.proc == proc
             if unchanged or clock.strobe_ms() is not None or time.monotonic() > until:
-                return {"pid": proc.pid, **faketime.verify_readings(readings, clock, source)}
+                return {"pid": proc.pid, **faketime.verify_readings(readings, clock, source, bool(patched))}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         verified: dict[str, Any] = {}
         for server in self.host.servers.values():
             if server.clock is not None and (retry or fault_id in server.clock.faults):
                 server.clock.undo(fault_id)
-                server.nudge()
                 verified["clock"] = yield from self._read_clock(server)
         return verified
 
@@ -272,15 +292,14 @@ class ClockAction(Action):
         return {fault for server in self.host.servers.values() if server.clock for fault in server.clock.faults}
 
     def heal(self) -> Operation:
-        yield from ()
         problems = []
         for server in self.host.servers.values():
             try:
                 for fault_id in list(server.clock.faults) if server.clock is not None else []:
                     assert server.clock is not None
                     server.clock.undo(fault_id)
-                server.nudge()
-            except OSError as error:
+                    yield from _spread_skew(server)
+            except (Refused, OSError) as error:
                 problems.append(str(error))
         return _raise_problems(problems)
 
@@ -365,6 +384,26 @@ class PauseAction(Action):
             except Refused as error:
                 problems.append(str(error))
         return _raise_problems(problems)
+
+
+class ThrottleAction(Action):
+    """The server runs for only `percent` of each `period_ms` (`nemesis.injector.throttle`)."""
+
+    do = "throttle"
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        throttle = Throttle(self.host.server(request), request, self.host.later, self.host.update_watchdog)
+        self.held[request["fault"]] = throttle
+        return (yield from throttle.start())
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        throttle = self.held.get(fault_id)
+        if throttle is None:
+            return {}
+        measured = throttle.end()
+        verified = yield from throttle.server.resume()
+        self.held.pop(fault_id, None)
+        return {**verified, **measured}
 
 
 class KillAction(Action):
@@ -691,6 +730,17 @@ def _raise_problems(problems: list[str]) -> dict[str, Any]:
     if problems:
         raise Refused("; ".join(problems))
     return {}
+
+
+def _spread_skew(server: ServerProcess) -> Generator[float, None, None]:
+    """Let every process of the server notice its skew.  Raises Refused."""
+    until = time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
+    server.spread_skew()  # and once more, for what was forked meanwhile
+    while missed := server.spread_skew():
+        if time.monotonic() > until:
+            raise Refused("the clock of process %d cannot be skewed: it never stops outside its vDSO" % missed[0])
+        yield 0.002
+    server.nudge()
 
 
 def _query_clock(address: list[Any]) -> Generator[float, None, list[faketime.Reading] | None]:

@@ -40,6 +40,7 @@ FAKETIME_SHIFT_S = 1000000
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
 """The numbers that each kernel gives to the namespaces of the machine itself (`linux/proc_ns.h`)."""
 CAP_SYS_TIME = 25
+NOBODY = 65534
 TIME_SERVICES = ("chronyd", "ntpd", "openntpd", "systemd-timesyncd", "ptp4l", "phc2sys", "VBoxService")
 """Programs that set the clock."""
 
@@ -82,6 +83,7 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
+        ("vdso", vdso),
         ("device-mapper", device_mapper),
     ):
         results[capability] = test()
@@ -189,6 +191,30 @@ def faketime() -> str:
     if abs(shift - FAKETIME_SHIFT_S) > 10 * DEADLINE_S:
         return "libfaketime moved the clock by %d s instead of %d s" % (shift, FAKETIME_SHIFT_S)
     return ""
+
+
+def vdso() -> str:
+    """Whether root may write to the vDSO of a process of another user, as servers often are."""
+    if os.uname().machine != "x86_64":
+        return "clocks are skewed through the vDSO only on x86-64, not on %s" % os.uname().machine
+    try:
+        try:
+            cat = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, user=NOBODY)
+        except OSError:  # the host has only one user
+            cat = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        with cat:
+            assert cat.stdin is not None
+            assert cat.stdout is not None
+            cat.stdin.write(b"?")
+            cat.stdout.read(1)  # now its `exec` is complete
+            with open("/proc/%d/maps" % cat.pid, "rb") as maps, open("/proc/%d/mem" % cat.pid, "r+b") as memory:
+                for line in maps:
+                    if line.endswith(b" [vdso]\n"):
+                        os.pwrite(memory.fileno(), b"\x7fELF", int(line.split(b"-")[0], 16))
+                        return ""
+    except OSError as error:
+        return "writing to the vDSO of another process is not permitted (%s)" % error.strerror
+    return "its kernel gives programs no vDSO"
 
 
 def why_clock_is_shared() -> str:

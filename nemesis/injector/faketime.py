@@ -1,8 +1,9 @@
-"""A server's clock, skewed without touching the host's: libfaketime and its timestamp file.
+"""A server's clock, skewed without touching the host's: by libfaketime, or in the vDSO (`nemesis.injector.vdso`).
 
 The model.  The server is started with libfaketime before it and reads its clocks, wall and monotonic, through it.  A
 *skew* is a straight line: from the true time `since` on, the clock is ahead by `lead` and runs `rate` seconds to a true
-second.  The file holds the skew in force; the library reads it at each clock reading.
+second.  A file holds the skew in force; the library reads it at each clock reading.  A Go program never asks the
+library, so it gets the skew in its vDSO.  With the back end `vdso`, there is no library, and every process does.
 
 What libfaketime 0.9.10 does was found by experiment (with Python's asyncio and with a JVM), and its source:
 
@@ -26,7 +27,7 @@ The rules:
     may jump back too, and goes back to true time at the end.)
 2.  The file is replaced in one rename.
 3.  A change counts when a reading of the clock, the server's own or that of a probe under the same library, file and
-    start, shows lead and rate.
+    start, shows lead and rate.  Where the skew is in a process's vDSO, the probe gets a copy of that.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from typing import Any, NamedTuple
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import linux, vdso
 from onethrone.nemesis.injector.capabilities import faketime_library
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
@@ -81,8 +82,9 @@ def replace_file(path: str, text: str) -> None:
 class FakeClock:
     """One server's clock: the faults that skew it, the latest of them in force."""
 
-    def __init__(self, path: str, mode: str) -> None:
+    def __init__(self, path: str, mode: str, backend: str = "faketime") -> None:
         self.path = path
+        self.has_library = backend == "faketime"
         self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
         self.start: int | None = None
         self.skew = NO_SKEW
@@ -92,6 +94,8 @@ class FakeClock:
 
     def environment(self) -> dict[str, str]:
         """What the server needs to be started with.  Raises Refused."""
+        if not self.has_library:
+            return {}
         path = faketime_library()
         if path is None:
             raise Refused("libfaketime is not installed on this host: apt install faketime")
@@ -108,7 +112,8 @@ class FakeClock:
     def started(self, start: int | None) -> None:
         """A server process is up, and its library was loaded at `start`: from now on the faults in force skew it."""
         self.start = start
-        self.skew = Skew(time.time_ns(), 0, self._rate())
+        self.base_lead = sum(round(change.get("offset_ms", 0) * 1e6) for change in self.faults.values())
+        self.skew = Skew(time.time_ns(), self.base_lead, self._rate())
         self.write()
 
     def reset(self) -> None:
@@ -156,6 +161,10 @@ class FakeClock:
         self.skew = Skew(time.time_ns(), max(self.base_lead, self.skew.lead_at(time.time_ns())), 0.0)
         self.write()
 
+    def in_vdso(self, processes: list[linux.Identity]) -> list[linux.Identity]:
+        """Those of the server's processes that get the skew in their vDSO."""
+        return [process for process in processes if not self.has_library or vdso.is_go(process.pid)]
+
     def strobe_ms(self) -> float | None:
         """How long the clock stops before it leaps, if a strobe is in force."""
         changes = self._rate_changes()
@@ -186,12 +195,14 @@ class FakeClock:
         }
 
 
-def heal_file(state: dict[str, Any]) -> None:
-    """For the watchdog: let the clock run on ordinarily."""
+def heal(state: dict[str, Any], processes: Iterable[linux.Identity] = ()) -> None:
+    """For the watchdog: let the clock run on ordinarily, in the file and in these processes."""
     now = time.time_ns()
     lead = Skew(*state["skew" if "skew" in state else "bend"]).lead_at(now)  # "bend" is what 0.2 wrote
     base_lead = state["level"] if state["mode"] == "wall" else max(state["level"], lead)
-    replace_file(state["path"], Skew(now, base_lead, 1.0).text(state["start"] or 0))
+    skew = Skew(now, base_lead, 1.0)
+    vdso.heal(processes, skew, state["mode"] == "wall")
+    replace_file(state["path"], skew.text(state["start"] or 0))
 
 
 def check_change(change: dict[str, Any], mode: str) -> None:
@@ -253,9 +264,14 @@ for line in sys.stdin:
 """
 
 
-def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, list[Reading]]:
-    """Two readings by a process of our own under the server's library, file and start.  Yields seconds to wait."""
-    environment = dict(os.environ, **clock.environment())
+def probe(
+    clock: FakeClock, pid: int, gap_s: float, patched: linux.Identity | None = None
+) -> Generator[float, None, list[Reading]]:
+    """Two readings by a process of our own under the server's library, file and start.  Yields seconds to wait.
+
+    With `patched`, it has the vDSO of that process instead.  Raises ProcessLookupError if that one is gone.
+    """
+    environment = dict(os.environ, **({} if patched else clock.environment()))
     environment["FAKETIME_SHARED"] = "/faketime_sem_%d /faketime_shm_%d" % (pid, pid)
     process = subprocess.Popen(
         [sys.executable, "-S", "-E", "-c", _PROBE],
@@ -272,11 +288,15 @@ def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, li
         yield from _read_line(process.stdout.fileno(), until)
         for gap in (0.0, gap_s):
             yield gap
+            if patched:
+                vdso.copy(patched, linux.read_process(process.pid).identity)
             before = time.time_ns()
             process.stdin.write(b"\n")
             process.stdin.flush()
             reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
             readings.append(Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+    except ProcessLookupError:
+        raise
     except (OSError, ValueError) as error:
         raise Refused("the clock's probe failed: %s" % error) from None
     finally:
@@ -304,10 +324,11 @@ def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
     return text
 
 
-def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> dict[str, Any]:
+def verify_readings(readings: list[Reading], clock: FakeClock, source: str, patched: bool = False) -> dict[str, Any]:
     """The evidence of two readings.  Raises Refused when they do not show the skew that is in force.
 
     A strobing clock leaps between two readings, so it is checked by how far it is behind: by a period at most.
+    A `patched` process may be ahead of the skew, because its clocks never go back.
     """
     first, second = readings
     true_gap = (second.before + second.after - first.before - first.after) / 2
@@ -316,6 +337,7 @@ def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> d
     lead = second.wall - (second.before + second.after) // 2
     error_ns = speedup * (first.after - first.before + second.after - second.before) / 2 + 1e6 * speedup
     evidence = {
+        "backend": "vdso" if patched else "faketime",
         "by": source,
         "lead_ms": round(lead / 1e6, 3),
         "lead_error_ms": round((second.after - second.before) / 2e6 + 0.001, 3),
@@ -323,13 +345,14 @@ def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> d
         "rate_error": round(error_ns / true_gap, 4),
         "monotonic_rate": round((second.monotonic - first.monotonic) / true_gap, 4),
     }
-    strobe_ms = clock.strobe_ms()
+    strobe_ms, expected = clock.strobe_ms(), clock.skew.lead_at((second.before + second.after) // 2)
+    if patched:
+        lead = min(lead, expected if strobe_ms is None else clock.base_lead)
     if strobe_ms is not None:
         behind_ms = (clock.base_lead - lead) / 1e6
         if not -error_ns / 1e6 - 20 <= behind_ms <= strobe_ms + error_ns / 1e6 + 100:
             raise Refused("the strobing clock is %.3f ms behind, more than its period" % behind_ms)
     else:
-        expected = clock.skew.lead_at((second.before + second.after) // 2)
         if abs(lead - expected) > error_ns + 20e6:
             raise Refused("the clock reads %.3f ms ahead, not %.3f ms" % (lead / 1e6, expected / 1e6))
         if abs(rate - clock.skew.rate) > error_ns / true_gap + 0.02:

@@ -31,7 +31,7 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import exits, faketime, linux, state_files
+from onethrone.nemesis.injector import exits, faketime, linux, state_files, vdso
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
@@ -70,6 +70,8 @@ class ServerProcess:
         self.should_run = False
         self.down: set[str] = set()
         self.paused: set[str] = set()
+        self.throttled: set[str] = set()
+        """The faults that have it stopped for a part of their period (`nemesis.injector.throttle`)."""
         self.starts = 0
         self.own_exits = 0
         """How often it has ended although nobody asked it to."""
@@ -83,8 +85,8 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
-        mode = definition.get("clock")
-        self.clock = faketime.FakeClock(os.path.join(folder, "clock-" + self.name), mode) if mode else None
+        mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
+        self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
 
@@ -100,14 +102,7 @@ class ServerProcess:
         assert self.proc is not None
         proc = self.proc
         if self.clock is not None:
-            until = time.monotonic() + DEADLINES.scaled(5)
-            start = faketime.library_start(proc.pid)
-            while start is None and linux.alive(proc) and time.monotonic() < until:
-                yield 0.002
-                start = faketime.library_start(proc.pid)
-            if start is None and linux.alive(proc):
-                raise Refused("libfaketime is not loaded in process %d, so its clock cannot be skewed" % proc.pid)
-            self.clock.started(start)
+            self.clock.started((yield from _library_start(proc)) if self.clock.has_library else None)
         if self.paused:
             yield from self._stop_threads(proc)
         if not linux.alive(proc) and not self._restarts:
@@ -171,9 +166,16 @@ class ServerProcess:
             yield 0.002
         return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
 
+    def spread_skew(self) -> list[int]:
+        """Write the skew into each vDSO that needs it.  Returns the processes to try again.  Raises Refused."""
+        if self.clock is None:
+            return []
+        processes = self.clock.in_vdso(self.own_processes())
+        return vdso.apply(processes, self.clock.skew, self.clock.mode == "wall", resume=not self.is_held)
+
     def nudge(self) -> None:
         """Wake the process from epoll, so that it reads its clock; otherwise it may not notice a skew."""
-        if self.proc is not None and not self.paused:
+        if self.proc is not None and not self.is_held:
             linux.signal_group(self.proc, signal.SIGSTOP)
             linux.signal_group(self.proc, signal.SIGCONT)
 
@@ -284,6 +286,16 @@ class ServerProcess:
         """Every process of the server."""
         return [process.pid for process in self.family.members()]
 
+    def own_processes(self) -> list[linux.Identity]:
+        """The same without the first one, if that is a `supervisor` of ours: its clock and its pace must stay true."""
+        ours = self.family.first if self.definition.get("supervisor") else None
+        return [process.identity for process in self.family.members() if process.identity != ours]
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a fault wants its processes stopped right now."""
+        return bool(self.paused or self.throttled)
+
     def _spared(self) -> dict[str, list[int]]:
         """For the evidence of a fault: the daemons that a candidate has left running, in this life or before."""
         daemons = [pid for life in self.lives for pid in life.daemons()] if self._terminal is not None else []
@@ -347,6 +359,16 @@ class ServerProcess:
         self.lives.append(life)
         self.family, self.proc = life, life.first
         self.starts += 1
+
+
+def _library_start(proc: linux.Identity) -> Generator[float, None, int | None]:
+    """When libfaketime was loaded into a new process; None if that has exited.  Raises Refused."""
+    until = time.monotonic() + DEADLINES.scaled(5)
+    while (start := faketime.library_start(proc.pid)) is None and linux.alive(proc):
+        if time.monotonic() > until:
+            raise Refused("libfaketime is not loaded in process %d, so its clock cannot be skewed" % proc.pid)
+        yield 0.002
+    return start
 
 
 def check_definition(definition: object) -> dict[str, Any]:

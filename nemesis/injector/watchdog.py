@@ -167,12 +167,12 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     ]
     stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
     mapped_disk.repair(state.get("disk"))
-    _heal_clocks(state.get("clocks", []))
+    family = _family(state)
+    _heal_clocks(state.get("clocks", []), family)
     clock_error = wall_clock.heal(state.get("host_clock"))
     if clock_error:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
     stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
-    family = _family(state)
     family.signal(signal.SIGCONT, helpers=True)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
         stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
@@ -204,10 +204,10 @@ def _delete_files(state: dict[str, Any]) -> None:
         _delete(path)
 
 
-def _heal_clocks(clocks: list[dict[str, Any]]) -> None:
+def _heal_clocks(clocks: list[dict[str, Any]], family: Family) -> None:
     for clock in clocks:
         try:
-            faketime.heal_file(clock)
+            faketime.heal(clock, [process.identity for process in family.members(helpers=True)])
         except OSError as error:
             _log("cannot heal a clock: %s" % error)
 

@@ -70,6 +70,7 @@ FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, ne
 FAKETIME = Backend(
     "faketime", remedy="Install libfaketime on the host (Debian: apt-get install faketime).", common=True, at_start=True
 )
+VDSO = Backend("vdso", privilege="SYS_PTRACE", common=True, at_start=True)
 HOST_CLOCK = Backend("host-clock")
 
 MOUNT = Backend(

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import FAKETIME
+from onethrone.nemesis.kinds.backends import FAKETIME, VDSO
 from onethrone.nemesis.kinds.interface import (
     Draw,
     Fault,
@@ -31,7 +31,7 @@ class ServerClockFault(OnServers):
         "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
         "host's clock is not touched."
     )
-    backends = (FAKETIME,)
+    backends = (FAKETIME, VDSO)
     params = {
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
@@ -82,6 +82,12 @@ class ServerClockFault(OnServers):
             FREEZE: {"change": FREEZE},
         }
         return by_variant.get(variant, {})
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        if "backend" not in evidence:
+            return ""
+        lead_s, rate = evidence["lead_ms"] / 1000, evidence["rate"]
+        return f"it read {lead_s:+.3f} s, and ran at the rate {rate:.2f} ({evidence['backend']})"
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         many = len(hosts) > 1

@@ -49,10 +49,10 @@ CONVERGED = "converged"
 
 Effects = list[dict[str, Any]]
 
-EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data")
+EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu")
 """The effects that the checkers know (`nemesis.faults` says what each means)."""
 LINK_EFFECTS = ("drops", "degraded")
-STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock"}
+STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock", "cpu": "poor"}
 """How reports draw each effect."""
 
 LEAST_SIMPLE = 11
@@ -340,14 +340,14 @@ class Kind:
         raise NotImplementedError
 
     def size(self, params: Params) -> dict[str, float] | None:
-        """How much it disturbs each link, clock or disk that it hits.  A small fault excuses nothing.
+        """How much it disturbs each link, clock, disk or CPU that it hits.  A small fault excuses nothing.
 
         Args:
             params: The fault's parameters.
 
         Returns:
-            Any of `loss` (a share of the packets), `delay_s` and `drift` (a share of a clock's rate).  None if it is
-            never small.
+            Any of `loss` (a share of the packets), `delay_s` and `drift` (a share of a clock's rate, or of a server's
+            time).  None if it is never small.
         """
         return None
 

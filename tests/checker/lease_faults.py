@@ -164,10 +164,13 @@ class Nemesis:
         return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1), size)
 
     def odd(self, hosts: list[Host]) -> Fault:
-        """A slow disk, which does nothing here, or a pause under a name that the checkers do not know."""
+        """A slow disk or CPU, which does nothing here, or a pause under a name that the checkers do not know."""
         names = [host.name for host in hosts]
         if self.rng.random() < 0.5:
-            return Fault("disk", [{"disk": names}])
+            if self.count % 3 == 0:
+                return Fault("disk", [{"disk": names}])
+            size = {"delay_s": (0.015625, 0.5, 64)[self.count // 3 % 3], "drift": 0.0625}
+            return Fault("cpu-throttle", [{"cpu": names}], fields={"size": size} if self.count % 5 else {})
         pause = self.pause(hosts)
         return Fault("plug-in", [{"hexed": names}], pause.apply, pause.undo)
 

@@ -221,12 +221,13 @@ def test_a_killed_leader_had_a_second_to_show_its_evidence(
 @pytest.mark.parametrize(
     ("paused", "resumed", "verdict"), [(2.03, None, "unknown"), (2.04, None, "invalid"), (1.04, 3, "invalid")]
 )
+@pytest.mark.parametrize("effect", ["paused", "cpu"])
 def test_a_leader_that_is_paused_until_it_is_killed_had_no_time(
-    paused: float, resumed: int | None, verdict: str, tmp_path: Path
+    effect: str, paused: float, resumed: int | None, verdict: str, tmp_path: Path
 ) -> None:
     story = Story(3)
     story.lead("n3", 1, 1, newleader_acks=None)
-    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=paused, end=resumed)
+    story.fault("f1", "pause", [{effect: ["n3"]}], begin=paused, end=resumed)
     story.stopped("n3", at=5)
     story.end(at=9)
     assert verdict_labels(story.check(tmp_path))["evidence"] == verdict

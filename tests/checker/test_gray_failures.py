@@ -48,6 +48,8 @@ SMALL_AND_GRAY = [
     ("clock", {"change": "strobe", "period_ms": 50}, {"change": "freeze"}),
     ("host-clock", {"change": "drift", "rate": 1.1}, {"change": "drift", "rate": 2}),
     ("disk-slow", {"delay_ms": 50}, {"delay_ms": 500}),
+    ("cpu-throttle", {"percent": 90}, {"percent": 80}),
+    ("cpu-throttle", {"percent": 95, "period_ms": 1000}, {"percent": 95, "period_ms": 10_000}),
 ]
 
 
@@ -119,6 +121,7 @@ def test_a_run_whose_faults_met_no_packet_tested_nothing(packets: int, codes: li
 BESIDE_A_MAJORITY = {
     "a skewed clock on n1": [{"clock": ["n1"]}],
     "a bad disk on n3": [{"disk": ["n3"]}],
+    "a throttled CPU on n3": [{"cpu": ["n3"]}],
     "a one-way cut n2 -> n1": [{"drops": {"n1": ["n2"]}}],
     "a partial partition n1 <-> n2": [{"drops": BETWEEN_FOLLOWERS}],
     "a bad link at n3": [{"degraded": {"n3": ["n1", "n2"]}}],

@@ -463,6 +463,18 @@ def test_short_stalls_excuse_their_length_and_half_a_lease_at_most(
     assert judge(story) == expected
 
 
+@pytest.mark.parametrize(("host", "delay_s", "stops_at", "expected"), [
+    ("n2", 0.9, 21, "valid stalled"), ("n2", 0.9, 22, "overlap"), ("n2", 20, 35, "valid paused"),
+    ("n2", 20, 60, "overlap"), ("n4", 20, 22, "overlap"), ("n1", 20, 22, "overlap"),
+])  # fmt: skip
+def test_a_throttled_candidate_stalls_for_as_long_as_its_work_is_delayed(
+    host: str, delay_s: float, stops_at: float, expected: str, judge: Judge
+) -> None:
+    story = handover(stops_at)
+    story.effect("cpu-throttle", [{"cpu": [host]}], 5, 30, size={"delay_s": delay_s, "drift": 0.9})
+    assert judge(story) == expected
+
+
 @pytest.mark.parametrize(("late_s", "stops_at", "expected"), [
     (0.5, 20.6, "valid stalled"), (0.5, 22, "overlap"), (8, 35, "valid paused"), (8, 60, "unknown: starved"),
 ])  # fmt: skip
@@ -784,6 +796,9 @@ EVERY_LINK = [{"degraded": {"n1": ["n2", "n3", "n4"]}}]
     (EVERY_LINK, {"delay_s": 0.3}, 60, "valid"),
     ([{"disk": ["n1"]}], {"delay_s": 0.01}, 60, "no-takeover"),
     ([{"disk": ["n1"]}], {"delay_s": 8}, 60, "valid"),
+    ([{"cpu": ["n1"]}], {"drift": 0.05}, 60, "no-takeover"),
+    ([{"cpu": ["n1"]}], {"drift": 0.9}, 60, "valid"),
+    ([{"cpu": ["n3", "n4"]}], {"drift": 0.9}, 60, "valid"),
     ([{"clock": ["n1", "n3", "n4"]}], {"drift": 0.01}, 60, "no-takeover"),
     ([{"clock": ["n2"]}], {"drift": 3}, 60, "no-takeover"),
     ([{"clock": ["n4"]}], {"drift": 3}, 60, "no-takeover"),

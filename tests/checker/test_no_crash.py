@@ -102,6 +102,7 @@ def test_a_clean_exit_at_the_end_is_a_crash_if_we_stopped_only_the_others(tmp_pa
         ([{"disk": ["n1"]}], "valid"),
         ([{"down": ["n2"]}], "crash"),
         ([{"disk": ["n2"]}], "crash"),
+        ([{"cpu": ["n1"]}], "crash"),
         ([{"paused": ["n1"]}], "crash"),
         ([{"clock": ["n1"]}], "crash"),
         (cut("n1", "n2 n3"), "crash"),

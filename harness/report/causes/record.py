@@ -23,6 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Literal, NamedTuple
 
+from onethrone.checker.fault_effects import SLOWING
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.promises.votes import granted_twice, may_succeed
 from onethrone.checker.results import Violation
@@ -39,7 +40,7 @@ SLACK_NS = 100_000_000
 FOREVER = 1 << 62
 
 _HARD = ("down", "asked", "paused", "drops")
-_SOFT = ("disk", "degraded", "clock")
+_SOFT = ("disk", "cpu", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
 """The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
 _EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "transferred": "asked"}
@@ -159,8 +160,7 @@ class RunRecord:
 
 def _hits(impact: Impact, host: str) -> Iterator[Hit]:
     fault = impact.fault
-    on_disk = any("disk" in effect for effect in fault.effects)
-    on_server = {"down": impact.down, "paused": impact.paused, "disk" if on_disk else "clock": impact.impaired}
+    on_server = {"down": impact.down, "paused": impact.paused} | {name: fault.affected(name) for name in SLOWING}
     effects: list[tuple[str, str | None]] = [(effect, None) for effect, hosts in on_server.items() if host in hosts]
     effects += [("asked", None)] if not fault.effects and host in fault.targets else []
     for effect, links in (("drops", impact.cut), ("degraded", impact.degraded)):

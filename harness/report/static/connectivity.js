@@ -50,6 +50,7 @@ export const describeState = (lane, t, cluster) => {
     ['paused', 'paused'],
     ['clock', 'clock skewed'],
     ['disk', 'disk stuck'],
+    ['cpu', 'CPU throttled'],
   ]) {
     const level = cluster.has(kind, lane.index);
     if (level) faults.push(`${text}${possibly(level)}`);

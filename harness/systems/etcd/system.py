@@ -57,7 +57,6 @@ EVENT_LINES: dict[str, EventLines] = {
     "elected": ((" became leader at term ",),),
 }
 
-_NO_CLOCK = "a Go program reads the clock without the C library, so it cannot be skewed for etcd alone"
 _TRANSFER = """\
 import http.client, json, sys
 server = http.client.HTTPConnection(sys.argv[1], timeout=30)
@@ -137,7 +136,6 @@ class Etcd:
             programs=[self._program()],
             logs=(CONFIG, LOG) if settings.config else (LOG,),
             data_dir="data",
-            unsupported_faults={"clock": _NO_CLOCK},
             events=EVENT_LINES,
             step_down=self._step_down(host),
             status=partial(_status, member.port if member else settings.client_port),
@@ -180,7 +178,8 @@ class Etcd:
         directory = self._nodes[host].directory
         options = {"config-file": f"{directory}/{CONFIG}"} if self._settings.config else self._options(host)
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
-        return Command(("etcd", *flags, *shlex.split(self._settings.flags)), directory, f"{directory}/{LOG}")
+        argv = ("etcd", *flags, *shlex.split(self._settings.flags))
+        return Command(argv, directory, f"{directory}/{LOG}", clock_backend="vdso")
 
     def _options(self, host: str) -> dict[str, object]:
         node, settings = self._nodes[host], self._settings

@@ -9,7 +9,8 @@ The rules:
     every timed wait of Python 3.11 hang, so a correct candidate would miss its own deadlines.
 2.  With a true monotonic clock, it makes that Python's `time.sleep` fail with EINVAL.  So Python sleeps in `select`.
 3.  The injector verifies a skew on a process of its own.  That proves something only if the candidate reads the clock
-    through the library, too.  Go programs and static ones do not, and the run is refused before its first fault.
+    through the library, too.  A Go program does not, and gets the skew in its vDSO (`nemesis.injector.vdso`).  For
+    other static programs, and for Go on other architectures, the run is refused before its first fault.
 """
 
 from __future__ import annotations
@@ -55,7 +56,9 @@ def why_not_skewed(pids: Iterable[int]) -> str:
         with contextlib.suppress(OSError, ValueError):  # it has exited
             name = os.path.basename(os.readlink(f"/proc/{pid}/exe"))
             if _is_go(pid):
-                return f"{name} is a Go program, which reads the clock without the C library"
+                if os.uname().machine == "x86_64":
+                    continue
+                return f"{name} is a Go program, whose clock can be skewed only on x86-64"
             if not _has_library(pid):
                 time.sleep(LOAD_S)
                 if not _has_library(pid):

@@ -79,7 +79,6 @@ SECOND_LEADER = "second leader in a term on the wire"
 """The error signature of a term in which several servers sent messages as leaders."""
 _START = '{tap} & exec "$@"'
 """Starts the server with the tap as its child: signals reach both, so neither is left behind."""
-_NO_CLOCK = "a Go program reads the clock without the C library, so it cannot be skewed for NATS alone"
 
 
 class Nats:
@@ -153,7 +152,7 @@ class Nats:
         sids = {self._identity(name): node.sid for name, node in self._nodes.items()}
         return ServerSpec(
             identity=self._identity(host),
-            command=Command(argv, directory, f"{directory}/{LOG}", {"TZ": "UTC"}),
+            command=Command(argv, directory, f"{directory}/{LOG}", {"TZ": "UTC"}, clock_backend="vdso"),
             parser=partial(NatsLog, sids, self._members[host].states if host in self._members else None),
             files={
                 "nats-server": partial(release.program, settings.version),
@@ -163,7 +162,6 @@ class Nats:
             wrappers=[("sh", "-c", with_tap, "sh")],
             logs=("nats.conf", LOG),
             data_dir=DATA,
-            unsupported_faults={"clock": _NO_CLOCK},
             events=EVENT_LINES,
             prepare=(*self._module(host, on_host), "streams", str(settings.streams), str(settings.replicas)),
             step_down=(*self._module(host, on_host), "step-down"),

@@ -18,9 +18,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import select
 import socket
 import sys
-import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -59,7 +59,7 @@ def listen(address: tuple[str, int], folder: str) -> None:
                         recorded.add(leader)
                         file.write(json.dumps({"group": leader[0], "term": leader[1], "leader": leader[2]}) + "\n")
                         file.flush()
-            time.sleep(PAUSE_S)
+            select.select([], [], [], PAUSE_S)  # a clock fault reaches us too, and would prolong `time.sleep`
 
 
 def second_leaders(folders: Iterable[Path]) -> Iterator[tuple[str, int, list[str]]]:

@@ -141,12 +141,11 @@ class PySyncObj:
         directory = self._nodes[host].directory
         return ServerSpec(
             identity=self._identity(host),
-            command=Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}"),
+            command=Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}", clock_backend="vdso"),
             parser=PySyncObjEvents,
             files={SERVER: partial(release.server, self._settings.version), CONFIG: partial(self._config, host)},
             logs=(CONFIG, OUTPUT, EVENTS),
             data_dir="data",
-            unsupported_faults={"clock": "the server's reports are dated by the clock that would be skewed"},
             events=EVENT_LINES,
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )

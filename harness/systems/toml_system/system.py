@@ -46,6 +46,8 @@ STEPS_PROGRAM = "steps_on_host.py"
 STEP_DOWN_S = 15.0
 """Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
 
+NO_CLOCK = "its file does not say `skew_clock = true`, which suits Go programs and event loops (see docs/faults.md)"
+
 
 def load_class(path: Path) -> type[System]:
     """Build the plug-in class for a TOML system.  Its docstring is the file's first comment.  Raises UsageError."""
@@ -189,7 +191,9 @@ class TomlSystem:
         exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
-            command=Command(argv, directory, f"{directory}/{LOG}", takes_wrappers=True, exits=exits),
+            command=Command(
+                argv, directory, f"{directory}/{LOG}", takes_wrappers=True, exits=exits, clock_backend="vdso"
+            ),
             parser=partial(self._parser, host),
             files={
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,
@@ -244,7 +248,7 @@ class TomlSystem:
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def _unsupported_faults(self) -> Mapping[str, str]:
-        reasons = {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
+        reasons = {} if self._file.skew_clock else {"clock": NO_CLOCK}
         if self._file.user == "root":
             reasons["cut-clients"] = "its commands run as root, so their connections look like those of its clients"
         return reasons

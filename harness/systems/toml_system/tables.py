@@ -212,6 +212,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
     standing_leader: bool = True
+    skew_clock: bool = False
     """False if the system elects a leader only for one job, such as a failover."""
     known_limits: tuple[KnownLimit, ...] = ()
     """Gray faults under which it is known to lose its leader, or to stop serving."""

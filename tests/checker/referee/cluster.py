@@ -24,7 +24,7 @@ FOREVER = float("inf")
 NOTHING: Effects = frozenset()
 ANYTHING: Effects = frozenset({("anything",)})
 LINKS = ("drops", "degraded")
-SERVERS = ("down", "paused", "clock", "disk", "data")
+SERVERS = ("down", "paused", "clock", "disk", "data", "cpu")
 GRADUAL = ("degraded", "clock", "disk")
 REPORTS = ("state", "started", "stopped")
 
@@ -264,7 +264,7 @@ def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Eff
         sizes = [fields_of(fault.first).get("size") for effects, fault in faults if effect in effects]
         limits = {"loss": 0.02 * min(1, ensemble.patience_s), "delay_s": ensemble.patience_s / 10, "drift": 0.1}
         total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in limits}
-        is_gradual = effect[0] in ("degraded", "disk", "clock")
+        is_gradual = effect[0] in (*GRADUAL, "cpu")
         if is_gradual and None not in sizes and all(total[n] <= limits[n] + 1e-12 for n in limits):
             small.append(total)
         else:
@@ -454,7 +454,7 @@ class Snapshot:
         online = [voter for voter in now.ensemble.voters if not now.is_offline(voter)]
         for _ in online:
             hosts |= {a for a in online for b in hosts if not (now.is_cut_from(a, b) and now.is_cut_from(b, a))}
-        gray = {e for e in now.possible if e[0] in (*LINKS, "clock", "disk", "data") and hosts.issuperset(e[1:])}
+        gray = {e for e in now.possible if e[0] in (*LINKS, "clock", "disk", "data", "cpu") and hosts.issuperset(e[1:])}
         return {name for name, fault in self.faults.items() if fault.possible & gray}
 
     def has_leader(self) -> bool:

@@ -75,13 +75,16 @@ class Takeover:
         if now.conditions is None:
             return True
         leaders = {host for host in voters if leads(snapshot.states[host]) and not now.is_offline(host)}
-        others = frozenset(e for e in effects if e[0] not in ("disk", "degraded") or not voters.issuperset(e[1:]))
+        others = frozenset(
+            e for e in effects if e[0] not in ("disk", "cpu", "degraded") or not voters.issuperset(e[1:])
+        )
         has_gray_leader = now.conditions.is_gray and not leaders <= now.conditions.members
         return has_gray_leader or not self.able(others, now.conditions.members)
 
     def able(self, effects: Effects, majority: Hosts | None) -> list[str]:
         on_store = {effect[0] for effect in effects if set(effect[1:]) <= set(self.case.voters)}
-        if majority is None or on_store & {"degraded", "clock", "disk"} or any(e[0] == "anything" for e in effects):
+        is_slow = on_store & {"degraded", "clock", "disk", "cpu"}
+        if majority is None or is_slow or any(e[0] == "anything" for e in effects):
             return []
         awake = [host for host in self.case.candidates if not effects & {("down", host), ("paused", host)}]
         awake = [host for host in awake if not self.is_gray(host, effects)]
@@ -93,7 +96,8 @@ class Takeover:
         cuts = [effects & {("drops", host, voter), ("drops", voter, host)} for voter in self.case.voters]
         if cuts and all(cuts):
             return False
-        return (lossy or bool(effects & {("clock", host), ("disk", host)})) and ("down", host) not in effects
+        is_slow = any((kind, host) in effects for kind in ("clock", "disk", "cpu"))
+        return (lossy or is_slow) and ("down", host) not in effects
 
     def is_slight(self, n: int) -> bool:
         """Whether this op changed no effects but small ones, while there were some."""

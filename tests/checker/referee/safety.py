@@ -304,8 +304,9 @@ def evidence(case: Case) -> str:
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:
     n, ran_until = case.sorted.index(kill), earliest(kill)
-    if ("paused", kill["process"]) in case.snapshots[n].faults.possible:
-        while n and ("paused", kill["process"]) in case.snapshots[n - 1].faults.possible:
+    stalls = {("paused", kill["process"]), ("cpu", kill["process"])}
+    if stalls & case.snapshots[n].faults.possible:
+        while n and stalls & case.snapshots[n - 1].faults.possible:
             n -= 1
         ran_until = min(ran_until, case.sorted[n]["time"])
     return ran_until - since < 10**9

@@ -109,7 +109,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
-        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'etcd'\nfault_sets = ['x']", "cannot be skewed"),
+        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'mongodb'\nfault_sets = ['x']", "skew_clock"),
         (
             "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]",
             "b would never run",
@@ -210,14 +210,19 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
     assert [target.name for target in plan.targets] == ["etcd", "etcd-2", "pysyncobj-0.3.14"]
     assert (plan.simulator.processes, plan.targets[0].on) == (0, ("hosts",))
-    assert plan.targets[0].fault_sets == ("all", "crashes", "network"), "without its clock, `time` adds nothing"
+    assert plan.targets[0].fault_sets == ("all", "crashes", "network", "time")
     assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 60
     assert load(write(tmp_path, plan.to_toml())) == plan
 
 
+def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(tmp_path: Path) -> None:
+    plan = load(write(tmp_path, "targets = [{system = 'mongodb'}]"))
+    assert plan.targets[0].fault_sets == ("all", "crashes", "network")
+
+
 def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
     text = "hosts.unsupported_faults = ['rate']\nfault_sets.mine = ['clock', 'rate', 'kill']\n"
-    plan = load(write(tmp_path, text + "targets = [{system = 'etcd'}, {system = 'zookeeper'}]"))
+    plan = load(write(tmp_path, text + "targets = [{system = 'mongodb'}, {system = 'zookeeper'}]"))
     kinds = [run_plan(plan, hosts_of(plan, "lab:5"), target, "mine", 0, "x").nemesis.kinds for target in plan.targets]
     assert kinds == [("kill",), ("clock", "kill")]
 

@@ -365,6 +365,7 @@ PARAMS: dict[str, dict[str, Any]] = {
     "host-clock": {"change": "jump", "offset_ms": -3_600_000},
     "disk-slow": {"delay_ms": 100},
     "cut-port": {"port": 2888},
+    "cpu-throttle": {"percent": 25, "period_ms": 1000},
 }
 HARMLESS_TO_TCP = ("duplicate",)
 
@@ -405,6 +406,8 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
         assert all(ensemble.deliveries(since, b, a) == [] for a, others in whom.items() for b in others)
     elif effect_name in ("disk", "data"):
         assert whom  # what a server does then has a test of its own
+    elif effect_name == "cpu":
+        assert whom  # its rhythm has a test of its own
     elif kind == "host-clock":
         assert all(ensemble.steps(since, host) for host in whom), "our server waits by the monotonic clock"
     elif effect_name == "clock":
@@ -428,6 +431,20 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
             assert through
         else:
             assert kind in (*HARMLESS_TO_TCP, "cut-port")  # a port has tests of its own
+
+
+def test_a_throttled_server_runs_only_in_its_share_of_each_period() -> None:
+    ensemble = Ensemble()
+    leader = ensemble.settle()
+    ensemble.run_faults(Fault("f1", "cpu-throttle", 1.0, 4.0, "leader", params=PARAMS["cpu-throttle"]))
+    ensemble.until(lambda: ensemble.is_in_force("f1"))
+    for _ in range(3):
+        since = ensemble.world.now
+        ensemble.run(0.6)
+        assert ensemble.steps(since, leader) == []
+        ensemble.run(0.4)
+        assert ensemble.steps(since, leader)
+        ensemble.until(lambda: bool(ensemble.host(leader).paused))
 
 
 def test_two_faults_that_hold_one_server_give_it_back_when_the_last_is_over() -> None:

@@ -55,5 +55,5 @@ def test_a_probe_whose_server_is_gone_leaves_no_shared_memory(tmp_path: Path, mo
 def test_a_clock_that_an_injector_of_version_0_2_left_is_healed(tmp_path: Path) -> None:
     file = tmp_path / "clock"
     left = {"path": str(file), "bend": [time.time_ns(), 0, 2.0], "start": 0, "level": 0, "mode": "wall"}
-    faketime.heal_file(left)
+    faketime.heal(left)
     assert file.exists()
