@@ -70,8 +70,8 @@ ROW, ONE = struct.Struct("<qqq"), 1 << 32
 TRUE_ROW = ROW.pack(0, 0, ONE)
 VERSION_BYTES = 8
 DATA_BYTES = VERSION_BYTES + len(CLOCKS) * ROW.size
-STOP_S = 0.1
-"""Maximum seconds to wait for a process to stop, while the injector answers nobody."""
+STOP_S = 1.0
+"""Maximum seconds to wait for a process to stop, while the injector answers nobody.  It usually takes 1 ms."""
 GO_MAGIC = b"\xff Go buildinf:"
 
 

@@ -27,7 +27,8 @@ def test_each_size_is_within_15_percent_or_10_ms(system: str) -> None:
         shutil.copytree(Path(onethrone.__file__).parent, folder / "onethrone")
         shutil.copy(Path(__file__).with_name("clock_and_cpu.py"), folder)
         ordinary_user.own(folder)
-        argv = ["env", f"PYTHONPATH={sysconfig.get_path('purelib')}", str(ordinary_user.python()), "clock_and_cpu.py"]
+        path = f"{folder}:{sysconfig.get_path('purelib')}"
+        argv = ["env", f"PYTHONPATH={path}", str(ordinary_user.python()), "clock_and_cpu.py"]
         done = ordinary_user.run(folder / "etc", folder, [*argv, system], 600)
     sys.stdout.write(done.stdout)
     assert done.returncode == 0, done.stderr

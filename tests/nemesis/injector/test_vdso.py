@@ -26,7 +26,6 @@ def true(clock):
 def time_of_day():
     libc.gettimeofday(pair, None)
     return pair[0] * 10**9 + pair[1] * 1000
-os.nice(10)
 last, back, due = 0, False, 0
 while True:
     for _ in range(200):
