@@ -288,9 +288,9 @@ def probe(
         yield from _read_line(process.stdout.fileno(), until)
         for gap in (0.0, gap_s):
             yield gap
+            before = time.time_ns()
             if patched:
                 vdso.copy(patched, linux.read_process(process.pid).identity)
-            before = time.time_ns()
             process.stdin.write(b"\n")
             process.stdin.flush()
             reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
