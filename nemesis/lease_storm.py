@@ -41,7 +41,7 @@ from msgspec.structs import replace
 from onethrone.nemesis import storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
-from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, Params, When
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
 from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
@@ -61,8 +61,6 @@ SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 33, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
 """What the faults of the store's leader add to the default: in leases, and in seconds for the store's elections."""
-TEMPLATE_DETECT_S = 1.5
-"""The time-out for which kinds draw their parameters.  Those in milliseconds grow with a longer lease."""
 
 CUT, REFUSE, PAUSE, KILL, STOP = ("partition",), ("refuse",), ("pause", "freeze"), ("kill", "power-cut"), ("stop",)
 
@@ -288,11 +286,6 @@ class _Drawer:
 
     def _timed(self, template: FaultTemplate, leases: float) -> Fault:
         for_s = round(leases * self._lease_s * self._rng.uniform(1, JITTER), 3)
-        return Fault("", template.kind, 0.0, for_s, template.targets, template.shape, self._params(template))
-
-    def _params(self, template: FaultTemplate) -> Params:
-        kind, scale = KINDS[template.kind], max(1.0, self._lease_s / TEMPLATE_DETECT_S)
-        params = dict(kind.draw(self._rng, template.variant))
-        for name in (name for name in params if name.endswith("_ms")):
-            params[name] = round(max(kind.params[name].low, min(kind.params[name].high, params[name] * scale)))
-        return params
+        params = KINDS[template.kind].draw(self._rng, template.variant)
+        fault = Fault("", template.kind, 0.0, for_s, template.targets, template.shape, params)
+        return storm.sized(fault, self._lease_s)

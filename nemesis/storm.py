@@ -16,7 +16,8 @@ The rules:
 2.  Templates are drawn without replacement: every kind that the hosts support comes once before any comes twice.  So
     every seed has a good variety, even in a short run.
 3.  Durations depend on `detect_s`, how long the ensemble takes to notice that its leader is gone (syncLimit times
-    tickTime).  A deposing fault lasts longer than that; any other may be shorter.
+    tickTime).  A deposing fault lasts longer than that; any other may be shorter.  Sizes that are times, such as a
+    delay, are in proportion to it too (`sized`).
 4.  A fault may outlast its burst (`lasting`) into one of the next bursts.  Its server then comes back in the middle of
     an election, with a stale history.
 5.  Permanent faults leave a majority intact, and separate their servers from it cleanly (down, paused, or cut off in
@@ -64,6 +65,8 @@ HELD_TARGETS = (("leader", "leader"), ("leader", "leader"), ("leader", "leader",
 GAP, DETECTED = 1 / 3, 1.2
 """The least time between two rounds, and the time by which a failure is surely noticed, as multiples of `detect_s`."""
 PERMANENT_APART_S = 0.1
+TEMPLATE_DETECT_S = 1.5
+"""The timeout for which kinds draw their parameters."""
 
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 """Targets that are a single server; only such a fault may outlast its burst."""
@@ -113,6 +116,21 @@ def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> t
         )
         damaged = damaged or (renamed[-1].id if damages else "")
     return tuple(renamed)
+
+
+def sized(fault: Fault, timeout_s: float) -> Fault:
+    """A drawn fault, with its parameters in milliseconds scaled to a system that has this timeout.
+
+    >>> sized(Fault("f1", "reorder", 0, params={"percent": 5, "delay_ms": 100}), 15).params
+    {'percent': 5, 'delay_ms': 1000}
+    """
+    scale, bounds = timeout_s / TEMPLATE_DETECT_S, KINDS[fault.kind].params
+    times_ms = {
+        name: round(max(bounds[name].low, min(bounds[name].high, value * scale)))
+        for name, value in fault.params.items()
+        if name.endswith("_ms")
+    }
+    return replace(fault, params=fault.params | times_ms)
 
 
 def _in_order(templates: Iterable[FaultTemplate]) -> list[FaultTemplate]:
@@ -208,7 +226,7 @@ def draw(
         warm_up_s=WARM_UP_S,
         majority_at_s=majority_at_s,
         full_recovery_at_s=round(majority_at_s + majority_s, 3),
-        faults=numbered(sorted(faults, key=lambda fault: fault.at_s)),
+        faults=numbered(sized(fault, detect_s) for fault in sorted(faults, key=lambda fault: fault.at_s)),
         until=CONVERGED,
         limit_s=duration_s,
     )

@@ -133,8 +133,9 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
 
 
 def simulated_kinds(where: Draw = Draw.SERVERS) -> list[str]:
-    """Those of the `default_kinds` that can be simulated."""
-    return [name for name in default_kinds(where) if KINDS[name].simulation]
+    """Those of the `default_kinds` that simulated seeds draw.  Slow syncs and stalls are among their parameters."""
+    in_swarms = default_kinds(Draw.SWARM | Draw.SWARM_DEPOSING)
+    return [name for name in default_kinds(where) if KINDS[name].simulation and name in in_swarms]
 
 
 def _swarm(rng: random.Random) -> tuple[str, ...]:
