@@ -2,8 +2,8 @@
 
 A window is 100 ms in which every group is `led` by the account of time, between the first write and the final reads.
 Targets: 90 % of the windows hold an acknowledged write, and 50 % an answered read on each server while that is in the
-healthy majority.  The CPU of the whole machine includes the servers, and needs a quiet machine.  The schedule is drawn
-from faults that add no delay.
+healthy majority.  The whole machine, with the servers, uses at most one core over the time limit; that needs a quiet
+machine.  The schedule is drawn from faults that add no delay.
 """
 
 from __future__ import annotations
@@ -108,5 +108,5 @@ def test_most_windows_hold_a_write_and_a_read_on_each_server(system: str, tmp_pa
     print(f"\n{system}, load {os.getloadavg()[0]:.1f}\n  default:   {default}\n  --rate 10: {gentle}")
     assert default.writes >= 0.9
     assert default.reads >= 0.5
-    assert default.command_cpu_s <= 1.5 * gentle.command_cpu_s
+    assert default.machine_cpu_s <= SYSTEMS[system][1]
     assert default.report_kb <= 1.2 * gentle.report_kb

@@ -26,7 +26,7 @@ from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, System
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, StateReport
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.harness.workloads.interface import ClientError, SocketLike
+from onethrone.harness.workloads.interface import ClientError, OperationFailed, SocketLike
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support import addresses
 from tests.support.four_letter_words import four_letter_word
@@ -120,7 +120,15 @@ class Servers:
         return socket.create_connection((self.nodes[host].address, port), timeout=deadline_s)
 
     def client(self, host: str, deadline_s: float = 20.0) -> ZooKeeperClient:
-        return ZooKeeperClient.connect(self.connect(host), deadline_s)
+        """A session with this server.  Like ZooKeeper's own client, it tries again if the server hangs up."""
+
+        def session() -> ZooKeeperClient | None:
+            with contextlib.suppress(OperationFailed):
+                return ZooKeeperClient.connect(self.connect(host), deadline_s)
+            return None
+
+        client: ZooKeeperClient = self.wait_for(f"a session with {host}", session)
+        return client
 
     def ask(self, host: str, word: str) -> str:
         """The answer to a four-letter word; "" when there is none."""
