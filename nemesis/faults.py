@@ -224,7 +224,7 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         """The requests that undo the fault, addressed like those that started it."""
         undo: Request = {"do": "undo", "fault": self.fault.id}
         return {
-            host: undo | ({"by": request["by"]} if "by" in request else {})
+            host: undo | {key: request[key] for key in ("by", "backends") if "by" in request and key in request}
             for host, request in self.requests(addresses).items()
         }
 

@@ -11,6 +11,11 @@ def join_names(names: list[str]) -> str:
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}" if names else "nobody"
 
 
+def count(number: int, noun: str) -> str:
+    """1 file, 1,200 files."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
 def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
     """Which event a fault of these hosts waited for: 'when it reports "elected" (2.1 ms later)'."""
     subject = "it" if hosts == [trigger.get("server")] else trigger.get("server")

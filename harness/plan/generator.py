@@ -10,8 +10,10 @@ import msgspec
 from onethrone.checker import schema, synonyms
 from onethrone.checker.convergence_watch import longest_clock_ns
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.kinds.backends import POWER
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
@@ -23,6 +25,7 @@ def draw(
     *,
     capabilities: Collection[str],
     kinds: Collection[str] = (),
+    usual: Draw = Draw.SERVERS,
     cannot: Collection[str] = (),
     typical_boot_s: float = 0.0,
     restart_s: float = 0.0,
@@ -31,12 +34,12 @@ def draw(
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
-    `capabilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
-    `cannot` kinds that make no sense for the system.  For the rest see `nemesis.storm.draw`.  Raises ScheduleError.
+    `capabilities` are those of every host, `kinds` those to draw from (empty is the `usual` ones that hosts can
+    do), `cannot` kinds that make no sense for the system.  For the rest see `nemesis.storm.draw`.  Raises
+    ScheduleError.
     """
     run_op = msgspec.convert(run, schema.RunOp)
-    if cannot:
-        kinds = [kind for kind in kinds or _possible_kinds(capabilities) if kind not in cannot]
+    kinds = [kind for kind in kinds or _possible_kinds(usual, capabilities) if kind not in cannot]
     return storm.draw(
         run["seed"],
         len(run_op.voters),
@@ -48,6 +51,13 @@ def draw(
         tolerated_failures=run_op.quorums().tolerated_failures(),
         isolate_leader=isolate_leader,
     )
+
+
+def usual_draw(profile: Profile) -> Draw:
+    """Which kinds are drawn on hosts against this system if none are asked for."""
+    if profile.lease:
+        return Draw.STORES | Draw.CANDIDATES
+    return Draw.SERVERS | Draw.DURABLE if profile.features.survives_power_cut else Draw.SERVERS
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
@@ -77,5 +87,7 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
             )
 
 
-def _possible_kinds(capabilities: Collection[str]) -> list[str]:
-    return [kind for kind in default_kinds() if KINDS[kind].works_with(capabilities)]
+def _possible_kinds(usual: Draw, capabilities: Collection[str]) -> list[str]:
+    """Hosts that can really lose their power would, and take minutes to boot.  The user has to ask for that."""
+    usual &= ~Draw.DURABLE if POWER.name in capabilities else usual
+    return [kind for kind in default_kinds(usual) if KINDS[kind].works_with(capabilities)]

@@ -48,7 +48,7 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
-from onethrone.nemesis.kinds.backends import FAKETIME
+from onethrone.nemesis.kinds.backends import FAKETIME, SNAPSHOTS
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -213,6 +213,11 @@ class Deployment:
         if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
             self._request_all(requests, deadline_s)
 
+    def sync_data(self, deadline_s: float) -> None:
+        """Let all that the servers have written so far count as synced in a power cut.  Raises HostError."""
+        if hosts := self._cluster.hosts_with(SNAPSHOTS):
+            self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
+
     def start_servers(self, deadline_s: float) -> None:
         """Put all files on the hosts, and start the servers at once.  Candidates wait.  Raises HostError."""
         self._on_each_host(self._upload_files)
@@ -247,7 +252,7 @@ class Deployment:
     def _upload_files(self, host: str) -> None:
         release = self._release_on[host]
         files = release.system.server(host).read_files()
-        self._installed[host] = [*files, *self._servers[host].logs]
+        self._installed[host] = [*files, *self._servers[host].logs, *self._servers[host].own_logs]
         for path, content in files.items():
             self._put(host, content, f"{self._directory}/{path}")
         if host in release.programs:
@@ -362,10 +367,10 @@ class Deployment:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        if any(request.get("by") == POWER_COMMAND for request in requests.values()):
+        requests = {host: self._completed(host, request) for host, request in requests.items()}
+        if any(_is_for_power_command(request) for request in requests.values()):
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
-        requests = {host: self._completed(host, request) for host, request in requests.items()}
         requests = {host: self._probations.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
@@ -523,6 +528,10 @@ class Deployment:
 
         failures = self._on_each_host(fetch, raises=False)
         return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+
+
+def _is_for_power_command(request: Request) -> bool:
+    return request.get("by") == POWER_COMMAND and request.get("backend") != SNAPSHOTS.name
 
 
 def _find_errors(

@@ -470,6 +470,7 @@ class Phases:
             for release in releases.by_version.values():
                 self.deployment.stage(release)
             self.start_servers()
+            self.deployment.sync_data(self.plan.time.start_s)
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
                 workload.await_clients()

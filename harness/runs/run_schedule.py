@@ -31,7 +31,7 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, conflicts, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
 from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
@@ -152,7 +152,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
 
 def usual_kinds(system: System) -> list[str]:
     """The kinds that a schedule for this system is drawn from if none are asked for."""
-    return default_kinds(Draw.STORES | Draw.CANDIDATES if system.profile().lease else Draw.SERVERS)
+    return default_kinds(generator.usual_draw(system.profile()))
 
 
 def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:

@@ -192,6 +192,7 @@ class AttachedSystem:
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
+            features=dataclasses.replace(profile.features, survives_power_cut=False),
         )
 
     def server(self, host: str) -> ServerSpec:

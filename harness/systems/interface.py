@@ -235,6 +235,8 @@ class Features:
         standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
             without a leader is then not measured, unless a claim bounds it.
         strict_epochs: Whether it claims that a leader that has stepped down never resumes its epoch, as ZooKeeper does.
+        survives_power_cut: Whether it claims to keep its promises when its servers lose all that they have not synced.
+            Seeds then draw `power-cut` without being asked.
         protocol: The name of its wire protocol.  Systems with the same protocol, ports and settings can share an
             ensemble.  Empty if it can only be tested alone.
         bugs: The names of the bugs that can be planted.
@@ -248,6 +250,7 @@ class Features:
     one_group: Mapping[str, Any] = field(default_factory=dict)
     standing_leader: bool = True
     strict_epochs: bool = False
+    survives_power_cut: bool = False
     protocol: str = ""
     bugs: Collection[str] = ()
     simulated: bool = False
@@ -528,6 +531,7 @@ class ServerSpec:
             `("prlimit", "--nofile=256", "--")`.  The server starts through them.
         logs: The files to copy into the run's folder when the run finishes.
         data_dir: The directory in which it stores everything.  Faults of disks and data need this.
+        own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
         hostname: The DNS name by which its peers know it.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
         user: The user that runs it and the commands that poll it, if not root.  `cut-clients` spares that user.
@@ -567,6 +571,7 @@ class ServerSpec:
     wrappers: Sequence[Sequence[str]] = ()
     logs: Sequence[str] = ()
     data_dir: str = ""
+    own_logs: Sequence[str] = ()
     hostname: str = ""
     client_port: int = 0
     user: str = ""

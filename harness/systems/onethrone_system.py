@@ -76,7 +76,13 @@ class Onethrone:
             Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s),
             words=ZAB,
             features=Features(
-                observers=True, groups=True, strict_epochs=True, protocol=PROTOCOL, bugs=_BUGS, simulated=True
+                observers=True,
+                groups=True,
+                strict_epochs=True,
+                survives_power_cut=True,
+                protocol=PROTOCOL,
+                bugs=_BUGS,
+                simulated=True,
             ),
             settings=self._settings.timing,
             ports=self._settings.ports,

@@ -120,7 +120,7 @@ class DataDirectory:
         """Cut the end off a file's content.  Returns the evidence."""
         name, length = self.choose(request.get("file"), rng)
         cut = min(length, int(request.get("bytes") or round(min(length, CUT_MAX_BYTES) ** rng.random())))
-        with _opened(os.path.join(self.path, name), os.O_WRONLY) as descriptor:
+        with opened(os.path.join(self.path, name), os.O_WRONLY) as descriptor:
             before = os.fstat(descriptor).st_size
             os.ftruncate(descriptor, length - cut)
             after = os.fstat(descriptor).st_size
@@ -131,7 +131,7 @@ class DataDirectory:
     def flip(self, request: dict[str, Any], rng: random.Random) -> dict[str, Any]:
         """Flip one bit of a file's content.  Returns the evidence."""
         name, length = self.choose(request.get("file"), rng)
-        with _opened(os.path.join(self.path, name), os.O_RDWR) as descriptor:
+        with opened(os.path.join(self.path, name), os.O_RDWR) as descriptor:
             offset = offset_in(name, length, request) if "offset" in request else _used_byte(descriptor, length, rng)
             bit = int(request.get("bit", rng.randrange(8)))
             before = os.pread(descriptor, 1, offset)[0]
@@ -230,10 +230,10 @@ def _set_attributes(path: str, status: os.stat_result) -> None:
 def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, int]:
     """Returns the number of bytes written."""
     written = 0
-    with _opened(source, os.O_RDONLY) as old, _opened(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as new:
+    with opened(source, os.O_RDONLY) as old, opened(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as new:
         size = os.fstat(old).st_size
         os.ftruncate(new, size)
-        for offset in _chunks(old, size):
+        for offset in chunks(old, size):
             chunk = os.pread(old, min(CHUNK_BYTES, size - offset), offset)
             if chunk != bytes(len(chunk)):
                 written += len(chunk)
@@ -246,9 +246,8 @@ def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, 
     return written
 
 
-def _chunks(descriptor: int, size: int) -> Iterator[int]:
-    """The offsets of the chunks that are not holes."""
-    offset = 0
+def chunks(descriptor: int, size: int, offset: int = 0) -> Iterator[int]:
+    """The offsets of the chunks that are not holes, from `offset` up to `size`."""
     while offset < size:
         try:
             offset = os.lseek(descriptor, offset, os.SEEK_DATA)
@@ -262,8 +261,8 @@ def _chunks(descriptor: int, size: int) -> Iterator[int]:
 
 
 def _content_length(path: str) -> int:
-    with _opened(path, os.O_RDONLY) as descriptor:
-        for offset in reversed(list(_chunks(descriptor, os.fstat(descriptor).st_size))):
+    with opened(path, os.O_RDONLY) as descriptor:
+        for offset in reversed(list(chunks(descriptor, os.fstat(descriptor).st_size))):
             chunk = os.pread(descriptor, CHUNK_BYTES, offset)
             if chunk != bytes(len(chunk)):
                 return offset + len(chunk.rstrip(b"\0"))
@@ -277,7 +276,8 @@ def _used_byte(descriptor: int, length: int, rng: random.Random) -> int:
 
 
 @contextlib.contextmanager
-def _opened(path: str, flags: int) -> Iterator[int]:
+def opened(path: str, flags: int) -> Iterator[int]:
+    """A descriptor of the file, which must not be a link."""
     descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
     try:
         yield descriptor

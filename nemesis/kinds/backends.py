@@ -85,6 +85,7 @@ DEVICE_MAPPER = Backend(
     needs_data_dir=True,
     prepare="map-disk",
 )
+SNAPSHOTS = Backend("snapshots", builds_on="nft", common=True, network=True, needs_data_dir=True, at_start=True)
 DATA_DIR = Backend("data-dir", needs_data_dir=True)
 DATA_COPY = Backend("data-copy", needs_data_dir=True, at_start=True)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from onethrone.nemesis.formatting import count
 from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR
 from onethrone.nemesis.kinds.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
@@ -64,7 +65,7 @@ class Wipe(DataFault):
     simulation = "Wipe"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        return f"{_count(evidence['deleted_files'], 'file')} deleted"
+        return f"{count(evidence['deleted_files'], 'file')} deleted"
 
 
 class Restore(DataFault):
@@ -87,7 +88,7 @@ class Restore(DataFault):
             raise FaultError("params.copy_at_s", f"{copy_at_s:g} s is not before the fault, at {fault.at_s:g} s")
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        return f"{_count(evidence['changed_files'], 'file')} set back by {evidence['copy_age_s']:.1f} s"
+        return f"{count(evidence['changed_files'], 'file')} set back by {evidence['copy_age_s']:.1f} s"
 
 
 class Truncate(DataFault):
@@ -104,7 +105,7 @@ class Truncate(DataFault):
     simulation = "Truncate"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        return f"{evidence['file']} lost its last {_count(evidence['cut_bytes'], 'byte')}"
+        return f"{evidence['file']} lost its last {count(evidence['cut_bytes'], 'byte')}"
 
 
 class BitFlip(DataFault):
@@ -128,7 +129,3 @@ class BitFlip(DataFault):
 def copy_times(faults: Iterable[Fault]) -> list[float]:
     """When the servers' data has to be copied for these faults, in seconds since the schedule began."""
     return sorted({float(fault.params.get(COPY_AT, 0)) for fault in faults if fault.kind == Restore.name})
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"

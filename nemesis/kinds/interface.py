@@ -73,6 +73,8 @@ class Draw(enum.Flag):
     """In the subsets of kinds to which most simulated seeds restrict themselves."""
     SWARM_DEPOSING = enum.auto()
     """As the kind that deposes the leader, in such a subset that has none."""
+    DURABLE = enum.auto()
+    """Against servers that claim to survive a power cut."""
     ALWAYS = SERVERS | STORES | CANDIDATES | SWARM | SWARM_DEPOSING
 
 

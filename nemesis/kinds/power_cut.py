@@ -2,24 +2,46 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.backends import POWER
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.formatting import count
+from onethrone.nemesis.kinds.backends import POWER, SNAPSHOTS
 from onethrone.nemesis.kinds.interface import POWER_COMMAND, Draw, FaultTemplate, OnServers
 
 
 class PowerCut(OnServers):
     name = "power-cut"
     noun = "power cut"
-    doc = "The host loses its power, and what was not synced is lost; at the end it boots, and its server is started."
-    backends = (POWER,)
+    doc = "The host loses its power, and its server what it had not synced. The server restarts when the fault ends."
+    backends = (POWER, SNAPSHOTS)
     effect = "down"
-    deposing = (FaultTemplate(name, "leader"),)
-    others = (FaultTemplate(name, "follower"),)
+    deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "all"))
+    others = (FaultTemplate(name, "follower"), FaultTemplate(name, "all", low=0.1, high=0.4))
     permanent = (FaultTemplate(name, ""),)
     conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where a power cut takes all of it"
     }
     request = {"do": "power-off", "by": POWER_COMMAND}
     start_verbs = ("dies in a power cut", "die in a power cut")
-    drawn = Draw.SWARM_DEPOSING
+    drawn = Draw.SWARM_DEPOSING | Draw.DURABLE
     simulation = "HostKill"
     not_attached = "nobody knows how its host starts the server when it boots"
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        try:
+            lost_bytes = sum(int(own.get("lost_bytes", 0)) for own in value["evidence"].values())
+        except (AttributeError, KeyError, TypeError, ValueError, OverflowError):  # a history may hold anything
+            lost_bytes = 0
+        loss = f" that takes {count(lost_bytes, 'unsynced byte')}" if begins and lost_bytes else ""
+        return super().describe(begins, hosts, value) + loss
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        if "unmodeled" in evidence:
+            return f"only killed, since we cannot tell what it had synced: {evidence['unmodeled']}"
+        if not evidence["lost_bytes"]:
+            return "nothing lost"
+        lost = f"{count(evidence['lost_bytes'], 'byte')} lost"
+        if evidence["lost_files"] == 1:
+            return f"{lost} in {evidence['files'][0]}"
+        return f"{lost} in {count(evidence['lost_files'], 'file')}"

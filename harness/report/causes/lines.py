@@ -62,7 +62,7 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
     if style(fault) == "cut" and len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts):
         return f"{join_names(hosts)} are cut off from each other{on_port(fault.parameters)}"
     return cut_off(fault) or KINDS[fault.kind].describe(
-        begins, _targets(fault), fault.parameters | {"grudge": fault.links}
+        begins, _targets(fault), fault.parameters | {"grudge": fault.links, "evidence": fault.evidence}
     )
 
 

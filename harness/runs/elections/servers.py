@@ -50,6 +50,7 @@ class ServerRules:
             profile.timing.detect_s,
             capabilities=set.intersection(*map(set, capabilities.values())),
             kinds=plan.nemesis.kinds,
+            usual=generator.usual_draw(profile),
             cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
             typical_boot_s=profile.timing.typical_boot_s,
             restart_s=profile.timing.restart_s,

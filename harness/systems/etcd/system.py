@@ -123,7 +123,10 @@ class Etcd:
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"etcd {version}" if version else "",
-            features=Features(observers=bool(self._members)),  # a running cluster may have learners
+            features=Features(
+                observers=bool(self._members),  # a running cluster may have learners
+                survives_power_cut="unsafe-no-fsync" not in settings.flags + settings.config,
+            ),
             reports_from="etcd's log, which has to be at level info",
         )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated
@@ -75,6 +76,13 @@ class NatsSettings(SystemSettings, frozen=True):
             *flag_problems(self.flags, _RESERVED_FLAGS),
             *option_problems("config", config_keys(self.config), _RESERVED_KEYS),
         ]
+
+    @property
+    def syncs_always(self) -> bool:
+        """Whether `config` has a server sync each write before it acknowledges it.  By default it waits 2 minutes."""
+        tokens = [token.strip("\"'").lower() for token in _TOKEN.findall(self.config)]
+        values = [value for key, value in itertools.pairwise(tokens) if key in ("sync", "sync_interval")]
+        return values[-1:] == ["always"]
 
     @property
     def reconnect_s(self) -> float:

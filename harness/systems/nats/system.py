@@ -128,7 +128,7 @@ class Nats:
                 run_s=run_length_s(claims, ELECTION_S),
             ),
             words=RAFT,
-            features=Features(many_leaders=True, one_group={"streams": 1}),
+            features=Features(many_leaders=True, one_group={"streams": 1}, survives_power_cut=settings.syncs_always),
             clients=ClientSpec(
                 NatsClients(settings.client_port, settings.streams),
                 read_mode="leader",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import posixpath
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
@@ -164,7 +165,11 @@ class TomlSystem:
             client_port=file.as_store.port or next(iter(file.ports), 0),
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             clients=self._clients(),
-            features=Features(standing_leader=file.standing_leader, strict_epochs=claims.has_strict_epochs(file)),
+            features=Features(
+                standing_leader=file.standing_leader,
+                strict_epochs=claims.has_strict_epochs(file),
+                survives_power_cut=file.survives_power_cut,
+            ),
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 
@@ -185,7 +190,7 @@ class TomlSystem:
     def _server(self, host: str) -> ServerSpec:
         file, values, directory = self._file, self._values(host), self._nodes[host].directory
         argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
-        data_dir = fill(file.data_dir, values)
+        data_dir, folder = fill(file.data_dir, values), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
         exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
@@ -201,6 +206,9 @@ class TomlSystem:
             logs=(LOG, commands_on_host.CLIENTS_LOG) if file.clients else (LOG,),
             check_log=(*argv, commands_on_host.CHECK_LOG) if file.log_files and not self._attached else (),
             data_dir=data_dir and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir)),
+            own_logs=[
+                posixpath.relpath(posixpath.join(folder, fill(name, values)), directory) for name in file.log_files
+            ],
             user=file.user,
             unsupported_faults=self._unsupported_faults(),
             events=filled_events(file.events, values),

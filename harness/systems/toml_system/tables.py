@@ -213,6 +213,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Maximum seconds from a server's start until it is up."""
     standing_leader: bool = True
     """False if the system elects a leader only for one job, such as a failover."""
+    survives_power_cut: bool = False
+    """True if the servers sync all that they promise.  Seeds then draw `power-cut`, which needs `data_dir`."""
     known_limits: tuple[KnownLimit, ...] = ()
     """Gray faults under which it is known to lose its leader, or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -1,0 +1,204 @@
+"""A server that makes data durable in one way, writes some more, and waits to be killed.
+
+    python3 syncing_program.py FOLDER WAY
+
+It prints "done" when it has written.  WAYS has, for each way, the files that a power cut must leave.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+import signal
+import struct
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+SYNCED, LATER = b"synced " * 1000, b"later " * 2000
+LARGE = SYNCED * 50
+ALLOCATED_BYTES = 64 << 20
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+Files = dict[str, bytes]
+WAYS: dict[str, tuple[Callable[[], None], Files]] = {}
+
+
+def leaves(**files: bytes) -> Callable[[Callable[[], None]], None]:
+    return lambda way: WAYS.update({way.__name__: (way, files)})
+
+
+def write(name: str, content: bytes, flags: int = 0) -> int:
+    descriptor = os.open(name, os.O_RDWR | os.O_CREAT | flags)
+    os.write(descriptor, content)
+    return descriptor
+
+
+def sync_folder() -> None:
+    os.fsync(os.open(".", os.O_RDONLY))
+
+
+@leaves(log=SYNCED)
+def fsync() -> None:
+    log = write("log", SYNCED)
+    os.fsync(log)
+    os.write(log, LATER)
+
+
+@leaves(log=LARGE)
+def fdatasync() -> None:
+    log = write("log", LARGE)
+    os.fdatasync(log)
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED)
+def overwrite() -> None:
+    log = write("log", SYNCED)
+    os.fsync(log)
+    os.pwrite(log, LATER[:100], 10)
+
+
+@leaves(log=(LARGE + SYNCED).ljust(ALLOCATED_BYTES, b"\0"))
+def allocated_as_etcd_does() -> None:
+    log = write("log", b"")
+    os.posix_fallocate(log, 0, ALLOCATED_BYTES)
+    for content in (LARGE, SYNCED):
+        os.write(log, content)
+        os.fdatasync(log)
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED.ljust(ALLOCATED_BYTES, b"\0"))
+def padded_as_zookeeper_does() -> None:
+    log = write("log", SYNCED)
+    os.pwrite(log, b"\0", ALLOCATED_BYTES - 1)
+    os.fdatasync(log)
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED + bytes(len(LATER)))
+def msync() -> None:
+    log = write("log", b"")
+    os.ftruncate(log, len(SYNCED + LATER))
+    mapped = mmap.mmap(log, 0)
+    mapped.write(SYNCED)
+    mapped.flush()
+    mapped.write(LATER)
+
+
+@leaves(log=SYNCED, other=LARGE)
+def sync() -> None:
+    log, _ = write("log", SYNCED), write("other", LARGE)
+    os.sync()
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED, other=LARGE)
+def syncfs() -> None:
+    log, _ = write("log", SYNCED), write("other", LARGE)
+    assert LIBC.syncfs(log) == 0
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED, other=b"")
+def o_sync() -> None:
+    write("other", LATER)
+    os.close(write("log", SYNCED, os.O_SYNC))
+
+
+@leaves(log=SYNCED, other=b"")
+def o_dsync_and_rename_as_nats_does() -> None:
+    write("other", LATER)
+    os.close(write("log.tmp", SYNCED, os.O_DSYNC))
+    os.rename("log.tmp", "log")
+    sync_folder()
+
+
+@leaves(log=SYNCED, other=b"")
+def o_sync_and_link() -> None:
+    write("other", LATER)
+    folder = os.open(".", os.O_RDONLY)
+    os.chdir("/")
+    os.write(os.open("log.tmp", os.O_WRONLY | os.O_CREAT | os.O_SYNC, dir_fd=folder), SYNCED)
+    os.link("log.tmp", "log", src_dir_fd=folder, dst_dir_fd=folder)
+    os.unlink("log.tmp", dir_fd=folder)
+    os.fsync(folder)
+
+
+@leaves(log=SYNCED, other=b"")
+def openat2() -> None:
+    write("other", LATER)
+    how = struct.pack("QQQ", os.O_WRONLY | os.O_CREAT | os.O_SYNC, 0o600, 0)
+    os.write(LIBC.syscall(437, -100, b"log", how, len(how)), SYNCED)
+
+
+@leaves(log=SYNCED, other=b"")
+def rwf_sync() -> None:
+    write("other", LATER)
+    os.pwritev(write("log", b""), [SYNCED], 0, os.RWF_SYNC)
+
+
+@leaves(log=SYNCED, other=b"")
+def rwf_dsync() -> None:
+    write("other", LATER)
+    os.pwritev(write("log", b""), [SYNCED], 0, os.RWF_DSYNC)
+
+
+@leaves(log=SYNCED, other=b"")
+def rename_without_a_sync_of_the_folder() -> None:
+    """The sync of another file commits the journal, and so the new name."""
+    os.fsync(write("log.tmp", SYNCED))
+    os.rename("log.tmp", "log")
+    other = write("other", b"")
+    os.fsync(other)
+    os.write(other, LATER)
+
+
+@leaves(log=SYNCED)
+def replace_without_a_sync_of_the_file() -> None:
+    os.fsync(write("log", b"old"))
+    log = write("log.tmp", SYNCED)
+    os.rename("log.tmp", "log")
+    ranges = (ctypes.c_int64(0), ctypes.c_int64(0))
+    assert LIBC.sync_file_range(log, *ranges, 1) == 0  # only waits for the writes that ext4 began at the rename
+    os.fsync(write("gone", b""))
+    os.unlink("gone")
+    sync_folder()
+    os.write(log, LATER)
+
+
+@leaves(log=b"")
+def new_file_in_the_inode_of_a_synced_one() -> None:
+    old = write("old", SYNCED)
+    os.fsync(old)
+    os.close(old)
+    os.unlink("old")
+    write("log", LATER)
+    sync_folder()
+
+
+@leaves(log=SYNCED)
+def io_uring() -> None:
+    log, parameters = write("log", SYNCED), ctypes.create_string_buffer(120)
+    ring = LIBC.syscall(425, 1, parameters)
+    if ring < 0:  # as a library does where the kernel refuses
+        os.fsync(log)
+        return
+    _, tail, _, _, _, _, array = struct.unpack_from("7I", parameters, 40)
+    queue, entries = mmap.mmap(ring, array + 4), mmap.mmap(ring, 64, offset=0x10000000)
+    struct.pack_into("BBHi", entries, 0, 3, 0, 0, log)  # IORING_OP_FSYNC
+    struct.pack_into("I", queue, tail, 1)
+    assert LIBC.syscall(426, ring, 1, 1, 1, None, 0) == 1
+
+
+def files_in(folder: Path) -> Files:
+    return {path.name: path.read_bytes() for path in folder.iterdir() if path.is_file()}
+
+
+if __name__ == "__main__":
+    os.chdir(sys.argv[1])
+    WAYS[sys.argv[2]][0]()
+    print("done", flush=True)
+    signal.pause()
