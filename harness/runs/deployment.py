@@ -48,7 +48,7 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
-from onethrone.nemesis.kinds.backends import FAKETIME
+from onethrone.nemesis.kinds.backends import FAKETIME, SECCOMP
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -318,6 +318,8 @@ class Deployment:
             "stderr": command.output,
             "clock": command.clock if has_faketime else None,
         }
+        if host in self._cluster.hosts_with(SECCOMP):
+            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0}
         if spec.state_files:
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
             server["watch"] = spec.state_files.parse_changed is not None
@@ -378,7 +380,7 @@ class Deployment:
         """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
         for name in request.get("backends", ()):
             if host in self._cluster.hosts_with(BACKENDS[name]):
-                request = {**request, "backend": name}
+                request = {**request, "backend": name, "do": BACKENDS[name].do or request["do"]}
                 break
         if request["do"] == "upgrade":
             release = self._releases[request["version"]]

@@ -75,6 +75,7 @@ _EVENT_ERRORS = {
     "healed": "its injector received nothing from the controller for too long, and undid every fault",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
+    "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
     "repair-failed": "its server's good data cannot be put back: {error}",
     "tail-failed": "its {stream} cannot be read: {error}",
 }

@@ -32,8 +32,9 @@ from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped_disk import MOUNT_S, TICK_MS, MappedDisk
+from onethrone.nemesis.injector.mapped_disk import DELAY_MAX_MS, MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.syncs import untrapped_ways
 from onethrone.nemesis.injector.volume import Volume
 
 CLOCK_GAP_S = 0.06
@@ -54,6 +55,8 @@ IMPORTS_S = 1.0
 """Seconds after which the search path of a Python is evidence enough of that."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
+EXIT_S = 1.0
+"""Seconds that a server gets to exit after its syncs failed.  Without the wait, it might exit just after the fault."""
 
 Handler = Callable[[dict[str, Any]], Operation]
 
@@ -577,17 +580,17 @@ class DiskFaultAction(Action):
         return {"disk": self.host.disk.location.name}
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        disk, delay_ms = self.host.disk, request.get("delay_ms")
+        disk = self.host.disk
         if disk is None:
             raise Refused("the server's data is on the host's own disk, which is never made slow or broken")
         if disk.lying:
             raise Refused("%s makes the disk lie" % disk.lying)
         if request.get("fails"):
             disk.failing.add(request["fault"])
-        elif isinstance(delay_ms, (int, float)) and delay_ms > 0:
-            disk.delays[request["fault"]] = delay_ms
+        elif _delay_ms(request) > DELAY_MAX_MS:
+            raise Refused("delay_ms: device-mapper delays a write by at most %d ms" % DELAY_MAX_MS)
         else:
-            raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
+            disk.delays[request["fault"]] = request["delay_ms"]
         verified = yield from disk.change(disk.load_tables)
         probe = yield from disk.write()
         if disk.failing and not probe.error:
@@ -620,6 +623,45 @@ class DiskFaultAction(Action):
             self.host.disk.delays.clear()
             self.host.disk.failing.clear()
             yield from self.host.disk.change(self.host.disk.load_tables)
+        return {}
+
+
+class SyncAction(Action):
+    """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.sync_supervisor`)."""
+
+    do = "syncs"
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        server = self.host.server(request)
+        if server.syncs is None:
+            raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
+        change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
+        self.held[request["fault"]] = (server, "fails" in change)
+        return (yield from server.syncs.ask("begin", fault=request["fault"], **change))
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        if fault_id not in self.held:
+            return {}
+        server, fails = self.held[fault_id]
+        verified = yield from self._end(fault_id)
+        if ways := untrapped_ways(server.pids()):
+            verified["untrapped"] = ways
+        until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if fails and verified.get("syncs") else 0)
+        while server.proc is not None and time.monotonic() < until:
+            yield 0.01
+        if not any(fails for _, fails in self.held.values()):
+            verified.update((yield from restart_exited(self.host)))
+        return verified
+
+    def _end(self, fault_id: str) -> Operation:
+        supervisor = self.held[fault_id][0].syncs
+        verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
+        self.held.pop(fault_id, None)
+        return verified
+
+    def heal(self) -> Operation:
+        while self.held:
+            yield from self._end(next(iter(self.held)))
         return {}
 
 
@@ -685,6 +727,13 @@ def _absolute_path(request: dict[str, Any]) -> str:
     if not isinstance(path, str) or not os.path.isabs(path):
         raise Refused("path: %r is not an absolute path" % (path,))
     return path
+
+
+def _delay_ms(request: dict[str, Any]) -> float:
+    delay_ms = request.get("delay_ms")
+    if not isinstance(delay_ms, (int, float)) or not 0 < delay_ms < 2**31:
+        raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
+    return delay_ms
 
 
 def _raise_problems(problems: list[str]) -> dict[str, Any]:

@@ -67,6 +67,28 @@ ON_DEVICE = (
     " && tc qdisc add dev {0} root {1} {2} && tc qdisc show dev {0}"
 )
 
+# A thread installs a filter that allows everything, with a listener.  Since Linux 5.8 that hangs up as the thread ends.
+SECCOMP = """
+import ctypes, os, select, struct, sys, threading
+number = {"x86_64": 317, "aarch64": 277}.get(os.uname().machine if sys.maxsize > 2**32 else "")
+if not number:
+    sys.exit("syncs can be trapped only on x86-64 and arm64")
+libc, code = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0x7FFF0000))
+results = []
+def install():
+    libc.prctl(38, *map(ctypes.c_long, (1, 0, 0, 0)))
+    results.append(libc.syscall(*map(ctypes.c_long, (number, 1, 8)), struct.pack("HP", 1, ctypes.addressof(code))))
+    results.append(os.strerror(ctypes.get_errno()))
+thread = threading.Thread(target=install)
+thread.start()
+thread.join()
+if results[0] < 0:
+    sys.exit("its kernel refuses a seccomp filter with a listener: " + results[1])
+poll = select.poll()
+poll.register(results[0])
+sys.exit(0 if poll.poll(2000) else "trapping syncs takes Linux 5.8 or later")
+"""
+
 # linux/dm-ioctl.h: the call that lists the targets of device-mapper, with its version and the size of its buffer.
 LIST_TARGETS = 0xC138FD0D
 LIST_TARGETS_HEAD = struct.pack("=5I", 4, 0, 0, 4096, 312)
@@ -82,6 +104,7 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
+        ("seccomp", seccomp),
         ("device-mapper", device_mapper),
     ):
         results[capability] = test()
@@ -148,6 +171,12 @@ def shell(script: str) -> str:
     """Whether a shell script succeeds."""
     result = _run(["sh", "-c", script])
     return "" if result.returncode == 0 else _reason(result)
+
+
+def seccomp() -> str:
+    """Whether a server's system calls can be trapped (`nemesis.injector.seccomp`)."""
+    result = _run([sys.executable, "-I", "-S", "-c", SECCOMP])
+    return "" if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
 
 
 def device_mapper() -> str:

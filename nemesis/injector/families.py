@@ -132,10 +132,14 @@ class Family:
                 signalled[process.identity] = process
         return list(signalled.values())
 
-    def running(self) -> list[int]:
-        """The members that are not stopped.  A parent that waits in vfork for a stopped child counts as stopped."""
+    def running(self, held: Sequence[int] = ()) -> list[int]:
+        """The members that are not stopped.
+
+        The `held` threads count as stopped, and so does a parent that waits in vfork for a stopped child.
+        """
         members = self.members()
-        states = {process.pid: set(linux.thread_states(process.pid).values()) - set("TtZX") for process in members}
+        threads = {process.pid: linux.thread_states(process.pid) for process in members}
+        states = {pid: {own[t] for t in own if t not in held} - set("TtZX") for pid, own in threads.items()}
         waiting = {process.parent for process in members if not states[process.pid]}
         running = [pid for pid, letters in states.items() if letters - ({"D"} if pid in waiting else set())]
         return running or [process.pid for process in self.members() if process.pid not in states]

@@ -44,6 +44,8 @@ BLOCK_BYTES = 4096
 SECTOR_BYTES = 512
 TICK_MS = 10.0
 """How much too early a write may be: the kernel counts its delay in ticks."""
+DELAY_MAX_MS = 10_000
+"""Maximum delay of one fault.  Its verification and its end each wait for a write."""
 WRITE_S = 10.0
 """Maximum seconds that a write may take beyond its delay."""
 COMMAND_S = 60.0

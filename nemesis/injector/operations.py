@@ -4,7 +4,7 @@ The model.  A request with a `fault` starts one, and an action applies it (`neme
 everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
-                "step_down", "disk", "watch", "restart_s", "exits", "reader",
+                "step_down", "disk", "watch", "restart_s", "exits", "reader", "syncs",
                 "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first

@@ -19,6 +19,8 @@ The rules:
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
+8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed
+    for good, since it could never sync again.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import exits, faketime, linux, state_files
+from onethrone.nemesis.injector import exits, faketime, linux, state_files, syncs
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
@@ -77,6 +79,8 @@ class ServerProcess:
         self._requested_stop = ""
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
+        self.syncs: syncs.Syncs | None = None
+        """The supervisor of its syncs, from its first start on."""
         self._started_at = 0.0
         self._output_offset = 0
         """Where the output of the current process begins."""
@@ -201,7 +205,11 @@ class ServerProcess:
 
     def _destroy(self) -> list[int]:
         """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
-        return [pid for life in self.lives for pid in life.destroy()]
+        left = [pid for life in self.lives for pid in life.destroy()]
+        supervisor, self.syncs = self.syncs, None
+        if supervisor is not None:
+            supervisor.close()
+        return left
 
     def _close_terminal(self) -> Generator[float, None, None]:
         terminal, self._terminal = self._terminal, None
@@ -217,6 +225,11 @@ class ServerProcess:
             self.should_run = False
             for _ in self._close_terminal():
                 pass
+        if self.syncs is not None and self.syncs.exit_code() is not None:
+            self._notify("syncs-failed", server=self.name, code=self.syncs.exit_code())
+            self.should_run, self._requested_stop = False, "kill" if self.proc else ""
+            self._halt(signal.SIGKILL)
+            self._destroy()
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.lives[-1].exit_code()
         self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
@@ -308,6 +321,10 @@ class ServerProcess:
         while linux.alive(proc) and self.paused:
             self._halt(signal.SIGSTOP)
             running = self.family.running()
+            if running and self.syncs is not None:  # a thread whose sync is held stops as soon as that returns
+                held = (yield from self.syncs.ask("held"))["threads"]
+                syncs.stop_beside(held, running if self.paused else ())
+                running = self.family.running(held)
             if not running:
                 break
             if time.monotonic() > until:
@@ -334,8 +351,10 @@ class ServerProcess:
                 if self.clock is not None:
                     self.clock.reset()
                     environment.update(self.clock.environment())
+                if definition.get("syncs"):
+                    self.syncs = self.syncs or syncs.Syncs()
                 life = GuardedFamily(
-                    definition["argv"],
+                    self.syncs.wrapped(definition) if self.syncs else definition["argv"],
                     cwd=definition.get("cwd") or None,
                     env=environment,
                     stdin=subprocess.DEVNULL,
@@ -371,6 +390,9 @@ def check_definition(definition: object) -> dict[str, Any]:
         raise Refused("server: reader: has to be a list of strings")
     if restart_s is not None and not (isinstance(restart_s, (int, float)) and 0 < restart_s <= 3600):
         raise Refused("server: restart_s: %r is not a number above 0, and at most 3600" % (restart_s,))
+    trapped = checked.get("syncs", {"wrap_at": 0})
+    if not isinstance(trapped, dict) or trapped.get("wrap_at") not in range(len(argv) + 1):
+        raise Refused("server: syncs: has to be an object with wrap_at, a place in argv")
     exits.check(checked.get("exits", []))
     if checked.get("clock") not in (None, "monotonic", "wall"):
         raise Refused("server: clock: %r is none of monotonic, wall, null" % (checked["clock"],))

@@ -34,6 +34,7 @@ class Backend(NamedTuple):
         at_start: Whether it is set up as the servers start.  A live cluster then has to announce its kinds.
         prepare: The request (`do`) that sets it up on a host before the server starts.  It gets the `path` of the
             server's data, and an action answers it (`Action.other_requests`).
+        do: The action that applies a fault by this back end, if it is not the one in the kind's `request`.
     """
 
     name: str
@@ -46,6 +47,7 @@ class Backend(NamedTuple):
     needs_data_dir: bool = False
     at_start: bool = False
     prepare: str = ""
+    do: str = ""
 
     @property
     def is_prepared(self) -> bool:
@@ -78,6 +80,13 @@ MOUNT = Backend(
     privilege="SYS_ADMIN",
     needs_data_dir=True,
     prepare="mount",
+)
+SECCOMP = Backend(
+    "seccomp",
+    remedy="The host needs Linux 5.8 or later, on x86-64 or arm64, and no sandbox that traps system calls itself.",
+    common=True,
+    at_start=True,
+    do="syncs",
 )
 DEVICE_MAPPER = Backend(
     "device-mapper",

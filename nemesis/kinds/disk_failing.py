@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.backends import DEVICE_MAPPER
+from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 
@@ -13,7 +13,7 @@ class DiskFailing(OnServers):
         "The disk of the server's data takes no writes: each fails with an I/O error. It is a small disk of its own, "
         "never the host's. A server that ends because it cannot write is started again when the disk works."
     )
-    backends = (DEVICE_MAPPER,)
+    backends = (SECCOMP, DEVICE_MAPPER)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
     outlasts = True

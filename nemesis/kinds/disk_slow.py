@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.backends import DEVICE_MAPPER
+from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params
 
 _DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms": 500}}
@@ -17,7 +17,7 @@ class DiskSlow(OnServers):
         "The disk of the server's data is slow: each read and write takes longer. It is a small disk of its own, never "
         "the host's."
     )
-    backends = (DEVICE_MAPPER,)
+    backends = (SECCOMP, DEVICE_MAPPER)
     params = {"delay_ms": Param("how much longer", 10, 10_000)}
     effect = "disk"
     others = (

@@ -1,0 +1,121 @@
+"""A server's syncs, as the injector sees them: it starts their supervisor, and sends it requests.
+
+`nemesis.injector.sync_supervisor` has the model.  A server gets a supervisor if its definition has `syncs`:
+
+    "syncs": {"wrap_at": 0}     the place in `argv` for the wrapper: after any program of ours, before the real server
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import itertools
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Generator, Iterable
+from typing import Any
+
+from onethrone.nemesis.injector import linux, seccomp
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.sync_supervisor import MESSAGE_BYTES, SYNCS
+
+ANSWER_S = 10.0
+"""Maximum seconds for the supervisor to answer a request."""
+
+_SUPERVISOR = """# onethrone: supervisor of syncs
+import os, sys
+sys.path.insert(0, os.environ["ONETHRONE_CODE"])
+from onethrone.nemesis.injector.sync_supervisor import main
+main()
+"""
+"""The archive's path is in the environment, so that the supervisor survives a `pkill -f` of the injector's archive."""
+
+
+class Syncs:
+    """Starts the supervisor, in a session of its own.  Raises OSError."""
+
+    def __init__(self) -> None:
+        self._door = "onethrone-syncs-" + os.urandom(8).hex()
+        self._ids = itertools.count()
+        self._answers: dict[int, dict[str, Any]] = {}
+        self._control, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._spares, spares = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with control, spares, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
+            door.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            door.bind("\0" + self._door)
+            descriptors = [sock.fileno() for sock in (control, door, spares)]
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-c", _SUPERVISOR, *map(str, descriptors)],
+                env={**os.environ, "ONETHRONE_CODE": __file__.rsplit("/", __name__.count(".") + 1)[0]},
+                stdin=subprocess.DEVNULL,
+                pass_fds=descriptors,
+                start_new_session=True,
+            )
+        self._control.setblocking(False)
+        self._spares.setblocking(False)
+
+    def wrapped(self, definition: dict[str, Any]) -> list[str]:
+        """The command for the server's next start.  This drops the spare listeners of its earlier starts."""
+        with contextlib.suppress(BlockingIOError):
+            while self._spares.recv(1):
+                pass
+        argv, at = definition["argv"], definition["syncs"]["wrap_at"]
+        return [*argv[:at], *seccomp.wrapper(self._door, SYNCS), *argv[at:]]
+
+    def exit_code(self) -> int | None:
+        """None while the supervisor runs."""
+        return self._process.poll()
+
+    def ask(self, do: str, **fields: Any) -> Generator[float, None, dict[str, Any]]:
+        """Send the supervisor a request, and return its answer.  Raises Refused."""
+        request_id, until = next(self._ids), time.monotonic() + DEADLINES.scaled(ANSWER_S)
+        try:
+            self._control.send(json.dumps({"id": request_id, "do": do, **fields}).encode())
+            while request_id not in self._answers:
+                try:
+                    answer = json.loads(self._control.recv(MESSAGE_BYTES))
+                    self._answers[answer.pop("id")] = answer
+                except BlockingIOError:
+                    if time.monotonic() > until:
+                        raise Refused("the supervisor of the server's syncs does not answer") from None
+                    yield 0.001
+        except (OSError, ValueError):
+            raise Refused("the supervisor of the server's syncs is gone") from None
+        return self._answers.pop(request_id)
+
+    def close(self) -> None:
+        """End the supervisor, once the server's processes are gone."""
+        self._process.kill()
+        self._process.wait()
+        self._control.close()
+        self._spares.close()
+
+
+def stop_beside(held: Iterable[int], pids: Iterable[int]) -> None:
+    """Send SIGSTOP to each thread of those processes in which a thread is `held`.
+
+    The kernel may give a process's SIGSTOP to the held thread, and then the others run on until the sync returns.
+    """
+    for pid in pids:
+        threads = set(linux.thread_states(pid))
+        for thread in threads if threads.intersection(held) else ():
+            seccomp.signal_thread(pid, thread, signal.SIGSTOP)
+
+
+def untrapped_ways(pids: Iterable[int]) -> list[str]:
+    """The ways in which these processes can sync without a call that we trap, judging by their open files."""
+    ways = set()
+    for link in (link for pid in pids for link in glob.glob("/proc/%d/fd/*" % pid)):
+        with contextlib.suppress(OSError, IndexError), open(link.replace("/fd/", "/fdinfo/"), "rb") as info:
+            flags = int(info.read().split(b"flags:")[1].split()[0], 8)
+            if os.readlink(link) == "anon_inode:[io_uring]":
+                ways.add("io_uring")
+            elif flags & os.O_DSYNC and flags & os.O_ACCMODE != os.O_RDONLY:
+                ways.add("O_SYNC" if flags & os.O_SYNC == os.O_SYNC else "O_DSYNC")
+    return sorted(ways)
