@@ -120,6 +120,7 @@ wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinar
 	ONETHRONE_WHEEL_PYTHON=$(PYTHON) $(PYTEST) tests/test_package.py -k 'not editable'
 
 bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
+	@tools/require strace:strace
 	$(PYTEST) -m benchmark -s tests/benchmarks
 
 gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (45 minutes)

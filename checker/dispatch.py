@@ -115,7 +115,7 @@ class Dispatcher:
         self.unparsed: list[Op] = []
         """Ops of servers, nemesis and controller that are not yet parsed and sorted."""
         self.order = ReorderBuffer()
-        self._link_steps: dict[str, list[Op]] = {}
+        self._counted_steps: dict[str, list[Op]] = {}
         """The ops so far of each fault on links that has not stopped."""
         self._batch_size = 0
         """Number of ops sorted since the last dispatch."""
@@ -218,16 +218,17 @@ class Dispatcher:
         self.order.push(op)
 
     def _drop_if_idle(self, op: Op, step: FaultOp) -> None:
-        """A fault that met no packet has disturbed no link.  Only its stop tells, while its start still waits."""
+        """A fault that met nothing has disturbed no link or disk.  Only its stop tells, while its start still waits."""
         assert self.run is not None
+        counted = self.run.effects.counted
         if step.step != "stop":
-            if step.effects_after & self.run.effects.links:
-                self._link_steps.setdefault(step.fault, []).append(op)
+            if step.effects_after & counted:
+                self._counted_steps.setdefault(step.fault, []).append(op)
         elif op.type == "ok":
-            earlier = self._link_steps.pop(step.fault, [])
+            earlier = self._counted_steps.pop(step.fault, [])
             if earlier and step.met_nothing and op.time - earlier[0].time < IDLE_MAX_NS:
                 for one in earlier:
-                    one.value.effects_after &= ~self.run.effects.links
+                    one.value.effects_after &= ~counted
                     one.value.met_nothing = True
 
     def _count_untyped(self, op: Op) -> None:

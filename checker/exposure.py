@@ -1,7 +1,7 @@
 """Which operations of clients met a fault (docs/judging.md, "durability").  Only those test a promise.
 
 A fault *lasts* from the `ok` of its start, if that has evidence, to the `ok` of its stop.  One without effects, such as
-a request to step down, lasts only for that first instant.  One that met no packet does not count.
+a request to step down, lasts only for that first instant.  One that met nothing does not count.
 
                           start ok               stop ok
     a fault                   |======================|

@@ -68,6 +68,8 @@ class Effects:
         """The set of all hosts."""
         self.links = ((1 << len(ON_LINKS) * n * n) - 1) << self.first[ON_LINKS[0]]
         """All effects on links."""
+        self.counted = self.links | self.downs << self.first["disk"]
+        """The effects of which a host can tell that they met nothing: no packet, or no sync."""
         self.unknown_from = len(ON_HOSTS) * n + len(ON_LINKS) * n * n
         self._unknown: list[str] = []
         """Names of the effects that are not listed above, in the order of their bits."""

@@ -211,7 +211,7 @@ def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: It
     if not sum(facts.verified.values()):
         reasons.append(Reason("no-fault", NO_FAULT))
     elif facts.idle == sum(facts.verified.values()):
-        reasons.append(Reason("no-fault", "no fault met a single packet, so none tested anything"))
+        reasons.append(Reason("no-fault", "no fault met a single packet or sync, so none tested anything"))
     if any(cluster.was_always_starved() for cluster in clusters):
         reasons.append(Reason("starved", "every host was starved of CPU time for as long as its server took part"))
     return reasons

@@ -23,7 +23,7 @@ class RunFacts:
         self.verified: Counter[str] = Counter()
         """Kind of fault -> how many of them were verified."""
         self.idle = 0
-        """How many of those met no packet, and so tested nothing."""
+        """How many of those met no packet or sync, and so tested nothing."""
         self.of_clients = 0
         """How many of the others only cut clients off."""
         self.end: End | None = None

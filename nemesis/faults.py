@@ -151,15 +151,15 @@ def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
     return [name for name, kind in KINDS.items() if kind.drawn & where]
 
 
-def conflicts(names: Collection[str]) -> list[str]:
-    """Why faults of these kinds cannot be in one run on hosts; empty if they can."""
-    return [
-        f"{kind} and {other} cannot be in one run: {reason}"
-        for kind in names
-        if kind in KINDS
-        for other, reason in KINDS[kind].conflicts.items()
-        if other in names
-    ]
+def conflicts(names: Collection[str], hosts: Collection[Mapping[str, str]] = ()) -> list[str]:
+    """Why faults of these kinds cannot be in one run, on hosts with these capabilities; empty if they can."""
+    lines = []
+    for kind in (KINDS[name] for name in names if name in KINDS):
+        used = filter(None, map(kind.backend_on, hosts))
+        reasons = dict(pair for backend in used for pair in backend.conflicts) | dict(kind.conflicts)
+        others = (other for other in reasons if other in names)
+        lines += [f"{kind.name} and {other} cannot be in one run: {reasons[other]}" for other in others]
+    return lines
 
 
 class ResolvedFault(msgspec.Struct, frozen=True):

@@ -11,6 +11,25 @@ def join_names(names: list[str]) -> str:
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}" if names else "nobody"
 
 
+def describe_syncs(evidence: Mapping[str, Any], verb: str) -> str:
+    """What the supervisor of a server's syncs has measured.  Raises KeyError for other evidence.
+
+    >>> describe_syncs({"syncs": 12, "mean_ms": 201.3, "longest_ms": 204.0}, "held")
+    '12 syncs held for 201 ms on average, 204 ms at most'
+    >>> describe_syncs({"syncs": 1, "longest_ms": 14950.2}, "held")
+    '1 sync held for up to 14,950 ms'
+    >>> describe_syncs({"syncs": 0, "untrapped": ["O_DSYNC"]}, "failed")
+    'no sync came, so the fault tested nothing (the server uses O_DSYNC, which the fault does not reach)'
+    """
+    count, ways = evidence["syncs"], evidence.get("untrapped")
+    text = f"{count:,} sync{'s' * (count != 1)} {verb}" if count else "no sync came, so the fault tested nothing"
+    if "mean_ms" in evidence:
+        text += f" for {evidence['mean_ms']:,.0f} ms on average, {evidence['longest_ms']:,.0f} ms at most"
+    elif "longest_ms" in evidence:
+        text += f" for up to {evidence['longest_ms']:,.0f} ms"
+    return text + (f" (the server uses {join_names(ways)}, which the fault does not reach)" if ways else "")
+
+
 def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
     """Which event a fault of these hosts waited for: 'when it reports "elected" (2.1 ms later)'."""
     subject = "it" if hosts == [trigger.get("server")] else trigger.get("server")

@@ -8,6 +8,7 @@ as an overlap, is compared with the times that such causes cover.  The rules:
 3.  A bent clock covers as much of itself and a tail as it has gained or lost.  Another candidate's covers nothing.
 4.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
 5.  A cut, a refusal, a slow store or a restart of the store excuses nothing.
+6.  A slow disk stalls its candidate for the delay of one sync, at any time of the fault.  A long delay is a pause.
 
 Example: the lease and the grace are 15 s.  A is paused from 0 to 25 s, and B takes over at 17 s.
 
@@ -23,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.leaderships import earliest
-from onethrone.checker.leases.record import BACKOFF_MAX_NS, ClockFault, LeaseRecord
+from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord, SizedFault
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.results import Reason, seconds
 
@@ -42,7 +43,7 @@ UNSIZED_CLOCK = Reason("old-history", "a clock was wrong, and this history does 
 
 
 class Stall(NamedTuple):
-    """A time in which a host was paused or starved, in nanoseconds of the run."""
+    """A time in which a host was paused, starved or waiting for its disk, in nanoseconds of the run."""
 
     since: int
     until: int
@@ -79,7 +80,8 @@ class Excuses:
         self._pauses = self._pauses_by_host(starved=True)
         self._injected_pauses = self._pauses_by_host(starved=False)
         self._any_pauses = {
-            host: Spans([*self._pauses[host].spans, *record.spans("paused", host)]) for host in self._stalls
+            host: Spans((s.since, s.until) for s in stalls if self._is_long(s) or not s.starved)
+            for host, stalls in self._stalls.items()
         }
         """What the pauses would be if the lease were shorter than we assume."""
         self._unknown = Spans(record.spans("unknown"))
@@ -100,6 +102,10 @@ class Excuses:
 
     def _stalls_of(self, host: str) -> list[Stall]:
         stalls = [Stall(since, until, until - since, False) for since, until in self._record.spans("paused", host)]
+        for fault in self._record.disk_faults:
+            if host in fault.hosts and fault.size is not None and fault.size.delay_s:
+                length_ns = min(round(fault.size.delay_s * 1e9), fault.until - fault.since)
+                stalls.append(Stall(fault.since, fault.until, length_ns, False))
         for period in self._record.cluster.fault_state.starvation.periods.get(host, []):
             length_ns = period.until - period.since if period.delay_ns is None else period.delay_ns
             stalls.append(Stall(period.earliest, period.latest, length_ns, True))
@@ -138,7 +144,7 @@ class Excuses:
         covers = [("outlived" if self._lease.probed else "paused", paused), *others]
         return [*covers, ("clock", self._clock_errors(hosts, since, until, _union(covers)))]
 
-    def _clock_faults(self, hosts: Sequence[str], since: int, until: int) -> list[ClockFault]:
+    def _clock_faults(self, hosts: Sequence[str], since: int, until: int) -> list[SizedFault]:
         concerned = {*hosts, *self._record.cluster.voters}
         return [
             fault

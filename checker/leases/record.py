@@ -61,8 +61,8 @@ class Period:
 
 
 @dataclass(slots=True)
-class ClockFault:
-    """A fault of the clocks of these hosts, from its first op to its end.  Times are nanoseconds of the run."""
+class SizedFault:
+    """A fault of the clocks or disks of these hosts, from its first op to its end.  Times are in ns of the run."""
 
     hosts: list[str]
     size: Size | None
@@ -91,8 +91,9 @@ class LeaseRecord:
         self.ops: list[Op] = []
         """The candidates' `act`, `lead`, `want`, `started` and `stopped`, sorted."""
         self.periods: list[Period] = []
-        self.clock_faults: list[ClockFault] = []
-        """The small ones too."""
+        self.clock_faults: list[SizedFault] = []
+        self.disk_faults: list[SizedFault] = []
+        """Of both, the small ones too."""
         self.actors: set[str] = set()
         """The hosts that acted before the phase `end`."""
         self.ended: int | None = None
@@ -118,7 +119,8 @@ class LeaseRecord:
         self._backoff_until = dict.fromkeys(self.candidates, -FOREVER)
         self._drops_of = {host: self._drops_that_concern(host) for host in self.candidates}
         self._fault_state = (0, 0, 0, 0)
-        self._bending: dict[str, ClockFault] = {}
+        self._sized: dict[tuple[str, str], SizedFault] = {}
+        """Those that have not ended, by id and kind of effect."""
         self._losing: set[str] = set()
         """The faults that may lose synced data now."""
         self._exited: set[str] = set()
@@ -205,16 +207,18 @@ class LeaseRecord:
         self.first_step = min(self.first_step, op.time)
         if self.ended is None:
             self.last_step = op.time
-        if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
+        ends = (op.type, step.step) in (("ok", "stop"), ("fail", "start"))
+        if ends:
             self._losing.discard(step.fault)
-            if step.fault in self._bending:
-                self._bending.pop(step.fault).until = op.time
         elif step.forgets:
             self._losing.add(step.fault)
-        clocks = self.cluster.effects.of_kind("clock", step.effects_after)
-        if clocks and step.step == "start" and op.type != "fail" and step.fault not in self._bending:
-            self._bending[step.fault] = ClockFault(self.cluster.effects.hosts_in(clocks), step.size, op.time)
-            self.clock_faults.append(self._bending[step.fault])
+        for kind, faults in (("clock", self.clock_faults), ("disk", self.disk_faults)):
+            key, hit = (step.fault, kind), self.cluster.effects.of_kind(kind, step.effects_after)
+            if ends and key in self._sized:
+                self._sized.pop(key).until = op.time
+            elif hit and step.step == "start" and not ends and key not in self._sized:
+                self._sized[key] = SizedFault(self.cluster.effects.hosts_in(hit), step.size, op.time)
+                faults.append(self._sized[key])
         if (op.type, step.step) == ("ok", "start") and step.has_evidence:
             self._verified_at.setdefault(step.fault, op.time)
         elif step.step == "stop" and step.fault in self._verified_at:

@@ -30,6 +30,13 @@ TURN = 4
 """The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
 
 
+def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
+    """A host's capabilities, less those that need a preparation, and that it uses for none of these kinds."""
+    used = {KINDS[kind].backend_on(capabilities) for kind in kinds if kind in KINDS}
+    unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
+    return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
+
+
 class LiveFaults:
     """What this system can do on these hosts.
 
@@ -47,12 +54,7 @@ class LiveFaults:
         self._system = system
         self._ensemble = ensemble
         self._hosts = host_names(plan)
-        announced = {backend for kind in plan.nemesis.kinds if kind in KINDS for backend in KINDS[kind].backends}
-        unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in announced}
-        self.capabilities = {
-            host: {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in own.items()}
-            for host, own in capabilities.items()
-        }
+        self.capabilities = {host: _announced(plan.nemesis.kinds, own) for host, own in capabilities.items()}
         lease_s = profile.lease_time_s
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
         empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
@@ -104,9 +106,9 @@ class LiveFaults:
             announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
             raise UsageError(
                 "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
-                remedy=announce if set(by_reason) == {UNANNOUNCED} else "",
+                remedy=announce if all(UNANNOUNCED in why for why in by_reason) else "",
             )
-        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
+        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}, self.capabilities.values()):
             raise UsageError("\n".join(together))
 
     def storm(self, kinds: Collection[str], number: int, damaged: str = "") -> Schedule:

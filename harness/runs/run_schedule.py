@@ -214,6 +214,8 @@ def choose(
         permission = clock_permission.remedy(capabilities.values(), _kinds_of(schedule))
         remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
+    if together := conflicts(_kinds_of(schedule), capabilities.values()):
+        raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("kinds"), "."))
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)
     return FilteredSchedule(schedule, left_out)

@@ -218,7 +218,7 @@ class FailingDisk(FullDisk):
 
 
 class SlowDisk(FaultModel):
-    """Each write takes longer, and the server waits for it."""
+    """Each write takes longer, and the server waits for it, but not beyond the end of the fault."""
 
     def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay += round(resolved.fault.params["delay_ms"] * MS)
@@ -226,6 +226,8 @@ class SlowDisk(FaultModel):
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay -= round(resolved.fault.params["delay_ms"] * MS)
+        if host.process is not None and host.process.synced_at > self.world.now + host.disk_delay:
+            self.world.end_sync_in(host.process, host.disk_delay)
         done({"write_ms": host.disk_delay / MS})
 
 

@@ -220,6 +220,7 @@ class SimulatedProcess:
         "rest",
         "server",
         "suspended",
+        "synced_at",
         "timers",
         "wakes",
     )  # fmt: skip
@@ -230,6 +231,8 @@ class SimulatedProcess:
         self.alive = True
         self.suspended = False
         """Whether it is paused or waiting for its disk."""
+        self.synced_at = 0
+        """When its latest sync returns."""
         self.busy: list[Any] | None = None
         """During a sync: the pending storage effect, and the effects that follow it."""
         self.rest: list[Effect] = []

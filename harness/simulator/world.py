@@ -332,7 +332,7 @@ class World(Topology):
         if duration:
             process.busy = [effect, rest]
             process.suspended = True
-            self.at(self.now + duration, self.synced, process)
+            self.end_sync_in(process, duration)
             return False
         host.write(self.now, effect)
         if process.crash_at_write:
@@ -346,8 +346,13 @@ class World(Topology):
             return round(self._disk.uniform(50, 400) * MS * self.pace)
         return round(self.sync * (0.3 + (3 - 0.3) * self._disk.random())) if self.sync else 0
 
+    def end_sync_in(self, process: SimulatedProcess, duration: int) -> None:
+        """Set when the process's current sync returns, in place of any earlier plan."""
+        process.synced_at = self.now + duration
+        self.at(process.synced_at, self.synced, process)
+
     def synced(self, process: SimulatedProcess) -> None:
-        if not process.alive or process.busy is None:
+        if not process.alive or process.busy is None or self.now < process.synced_at:
             return
         effect, rest = process.busy
         process.host.write(self.now, effect)

@@ -597,7 +597,7 @@ class DiskFaultAction(Action):
             raise Refused("a write to the disk of %s succeeded" % disk.path)
         if probe.took_ms < sum(disk.delays.values()) - TICK_MS:
             raise Refused("a write to the disk of %s took only %.0f ms" % (disk.path, probe.took_ms))
-        return {**verified, "write_ms": probe.took_ms, "write_error": probe.error}
+        return {**verified, "backend": "device-mapper", "write_ms": probe.took_ms, "write_error": probe.error}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         disk = self.host.disk
@@ -637,7 +637,7 @@ class SyncAction(Action):
             raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
         self.held[request["fault"]] = (server, "fails" in change)
-        return (yield from server.syncs.ask("begin", fault=request["fault"], **change))
+        return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         if fault_id not in self.held:

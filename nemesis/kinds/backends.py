@@ -35,6 +35,7 @@ class Backend(NamedTuple):
         prepare: The request (`do`) that sets it up on a host before the server starts.  It gets the `path` of the
             server's data, and an action answers it (`Action.other_requests`).
         do: The action that applies a fault by this back end, if it is not the one in the kind's `request`.
+        conflicts: Like `Kind.conflicts`, but only for a host that uses this back end.  These are pairs, to be hashable.
     """
 
     name: str
@@ -48,6 +49,7 @@ class Backend(NamedTuple):
     at_start: bool = False
     prepare: str = ""
     do: str = ""
+    conflicts: tuple[tuple[str, str], ...] = ()
 
     @property
     def is_prepared(self) -> bool:
@@ -93,6 +95,10 @@ DEVICE_MAPPER = Backend(
     remedy="The host needs e2fsprogs, and its kernel the modules dm_delay, dm_flakey and loop.",
     needs_data_dir=True,
     prepare="map-disk",
+    conflicts=(
+        ("disk-full", "for disk-full a run keeps the servers' data in memory, and not on a disk of device-mapper"),
+        ("power-cut", "a disk of device-mapper does not survive a power cut"),
+    ),
 )
 DATA_DIR = Backend("data-dir", needs_data_dir=True)
 DATA_COPY = Backend("data-copy", needs_data_dir=True, at_start=True)

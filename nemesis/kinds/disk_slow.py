@@ -1,9 +1,12 @@
-"""Servers whose disk is slow."""
+"""Servers whose disk is slow, or hangs."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Mapping
+from typing import Any
 
+from onethrone.nemesis.formatting import describe_syncs
 from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params
 
@@ -14,11 +17,11 @@ class DiskSlow(OnServers):
     name = "disk-slow"
     noun = "slow disk"
     doc = (
-        "The disk of the server's data is slow: each read and write takes longer. It is a small disk of its own, never "
-        "the host's."
+        "Each sync of the server, such as fsync, takes longer. A sync that still waits when the fault ends goes on at "
+        "once, so a delay that is longer than the fault is a hang."
     )
     backends = (SECCOMP, DEVICE_MAPPER)
-    params = {"delay_ms": Param("how much longer", 10, 10_000)}
+    params = {"delay_ms": Param("how much longer", 1, 3_600_000)}
     effect = "disk"
     others = (
         FaultTemplate(name, "leader", variant="slow"),
@@ -27,16 +30,12 @@ class DiskSlow(OnServers):
         FaultTemplate(name, "followers", variant="slow"),
     )
     outlasts = True
-    conflicts = {
-        "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can be slow",
-        "power-cut": "for disk-slow a run keeps the servers' data on a disk that a power cut takes with it",
-    }
     style = "poor"
     request = {"do": "disk"}
     start_verbs = ("has a slow disk", "have slow disks")
     stop_verbs = ("has a fast disk again", "have fast disks again")
     simulation = "SlowDisk"
-    not_attached = "the server's data is on its host's own disk, which is never made slow"
+    not_attached = "its syncs can be held only if the run starts it"
 
     def size(self, params: Params) -> dict[str, float] | None:
         return {"delay_s": params["delay_ms"] / 1000}
@@ -44,3 +43,6 @@ class DiskSlow(OnServers):
     def draw(self, rng: random.Random, variant: str) -> Params:
         """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
         return _DRAWN.get(variant, {})
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_syncs(evidence, "held")

@@ -164,12 +164,19 @@ class Nemesis:
         return Fault("clock", effects, lambda: slow_by(1), lambda: slow_by(-1), size)
 
     def odd(self, hosts: list[Host]) -> Fault:
-        """A slow disk, which does nothing here, or a pause under a name that the checkers do not know."""
+        """A bad disk, which does nothing here unless it hangs, or a pause under a name unknown to the checkers."""
         names = [host.name for host in hosts]
         if self.rng.random() < 0.5:
-            return Fault("disk", [{"disk": names}])
+            return self.disk(hosts)
         pause = self.pause(hosts)
         return Fault("plug-in", [{"hexed": names}], pause.apply, pause.undo)
+
+    def disk(self, hosts: list[Host]) -> Fault:
+        effects = [{"disk": [host.name for host in hosts]}]
+        if self.count % 3 == 0:
+            pause = self.pause(hosts)
+            return Fault("disk", effects, pause.apply, pause.undo, {"size": {"delay_s": 3600}})
+        return Fault("disk", effects, fields={"size": {"delay_s": 0.5}} if self.count % 3 == 1 else {})
 
     def starve(self, host: Host, stalls: list[tuple[int, int]]) -> Steps:
         """Each stall is how many steps the host first runs, and how many it then stands still.

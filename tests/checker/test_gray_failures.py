@@ -94,10 +94,10 @@ def test_the_loss_of_all_packets_is_a_cut(tmp_path: Path) -> None:
     assert story.check(tmp_path).broken == ["convergence"]
 
 
-def count_packets(story: Story, name: str, packets: int) -> None:
+def count_packets(story: Story, name: str, packets: int, counted: str = "packets") -> None:
     for op in story.ops:
         if op.type == "ok" and op.process == "nemesis" and (op.value["fault"], op.value["step"]) == (name, "stop"):
-            op.value["evidence"] = {"n1": {"packets": 0}, "n2": {"packets": packets}}
+            op.value["evidence"] = {"n1": {counted: 0}, "n2": {counted: packets}}
 
 
 @pytest.mark.parametrize(("packets", "broken"), [(0, ["convergence"]), (1, [])])
@@ -112,6 +112,13 @@ def test_a_run_whose_faults_met_no_packet_tested_nothing(packets: int, codes: li
     inject(story := outage(until=4.0), "cut-port", {"port": 9999})
     count_packets(story, "f2", packets)
     assert [reason.code for reason in story.check(tmp_path).unknown] == codes
+
+
+@pytest.mark.parametrize(("syncs", "broken"), [(0, ["convergence"]), (1, [])])
+def test_a_slow_disk_that_met_no_sync_makes_nobody_gray(syncs: int, broken: list[str], tmp_path: Path) -> None:
+    inject(story := with_leader_cut(), "disk-slow", {"delay_ms": 500})
+    count_packets(story, "f2", syncs, "syncs")
+    assert story.check(tmp_path).broken == broken
 
 
 # ---- gray-failures ----

@@ -407,6 +407,24 @@ def test_a_short_pause_may_be_long_for_the_true_lease(assumed: bool, expected: s
     assert judge(story) == expected
 
 
+@pytest.mark.parametrize(("host", "size", "syncs", "stops_at", "expected"), [
+    ("n2", {"delay_s": 3600}, 1, 40, "valid paused"),
+    ("n2", {"delay_s": 3600}, 1, 60, "overlap"),
+    ("n2", {"delay_s": 3}, 5, 23, "valid stalled"),
+    ("n2", {"delay_s": 3}, 5, 28, "overlap"),
+    ("n2", {"delay_s": 3600}, 0, 23, "overlap"),  # it met no sync
+    ("n2", None, 5, 23, "overlap"),  # a disk that fails holds nothing
+    ("n4", {"delay_s": 3600}, 1, 23, "overlap"),
+])  # fmt: skip
+def test_a_held_sync_is_a_stall(host: str, size: Any, syncs: int, stops_at: float, expected: str, judge: Judge) -> None:
+    story = handover(stops_at=stops_at)
+    story.effect("disk-slow", [{"disk": [host]}], 10, 30, hosts=[host], size=size)
+    for op in story.ops:
+        if op.type == "ok" and op.process == "nemesis" and op.value["step"] == "stop":
+            op.value["evidence"] = {host: {"syncs": syncs}}
+    assert judge(story) == expected
+
+
 def test_an_assumed_lease_still_accuses_where_its_length_does_not_matter(judge: Judge) -> None:
     story = handover(stops_at=60, assumed=True)
     story.pause("n2", 30, 50)

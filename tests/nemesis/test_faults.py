@@ -154,6 +154,14 @@ def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
     ]
 
 
+def test_a_slow_disk_goes_with_a_full_one_unless_a_host_needs_device_mapper_for_it() -> None:
+    new, old = {"seccomp": "", "device-mapper": ""}, {"seccomp": "too old", "device-mapper": ""}
+    assert conflicts(["disk-slow", "disk-full"], [new]) == []
+    assert [why.split(":")[0] for why in conflicts(["disk-slow", "disk-full"], [new, old, old])] == [
+        "disk-slow and disk-full cannot be in one run"
+    ]
+
+
 def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
     assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
@@ -167,6 +175,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "freeze",
         "power",
         "host-clock",
+        "seccomp",
         "device-mapper",
         "data-dir",
         "data-copy",

@@ -96,19 +96,19 @@ def keys(ops: list[Value]) -> list[int]:
 
 
 def without_idle_links(ops: list[Value]) -> list[Value]:
-    """The same ops.  But a fault that has met no packet within 100 s has no effects on links, and is marked `idle`."""
-    ops = list(ops)
+    """The same ops.  But a fault that has met nothing within 100 s has no effects on links or disks, and is `idle`."""
+    ops, counted = list(ops), (*LINKS, "disk")
     starts: dict[str, list[int]] = {}
     for n, op in enumerate(ops):
         value = fields_of(op)
-        if op["process"] == "nemesis" and any(effect[0] in LINKS for effect in effects_of(value) or ()):
+        if op["process"] == "nemesis" and any(effect[0] in counted for effect in effects_of(value) or ()):
             starts.setdefault(value["fault"], []).append(n)
         elif is_stopped(op) and (places := starts.pop(value["fault"], None)):
-            counts = [shown.get("packets") for shown in (value.get("evidence") or {}).values() if type(shown) is dict]
-            is_idle = counts and counts == [0] * len(value["evidence"])
+            shown = [own if type(own) is dict else {} for own in (value.get("evidence") or {}).values()]
+            is_idle = shown and all(own.get("packets") == 0 or own.get("syncs") == 0 for own in shown)
             for place in places if is_idle and op["time"] - ops[places[0]]["time"] < 100 * 10**9 else ():
                 step = ops[place]["value"]
-                effects = [{kind: of for kind, of in one.items() if kind not in LINKS} for one in step["effects"]]
+                effects = [{kind: of for kind, of in one.items() if kind not in counted} for one in step["effects"]]
                 ops[place] = {**ops[place], "idle": True, "value": {**step, "effects": effects}}
     return ops
 

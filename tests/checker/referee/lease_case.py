@@ -226,12 +226,19 @@ class LeaseCase(Case):
 
     @cached_property
     def clock_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
+        return self.faults_of("clock")
+
+    @cached_property
+    def disk_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
+        return self.faults_of("disk")
+
+    def faults_of(self, kind: str) -> list[tuple[set[str], Value | None, Interval]]:
         """The hosts, the size and the time of each."""
         faults: list[tuple[set[str], Value | None, Interval]] = []
         active: dict[str, int] = {}
         for op in self.steps:
             value = op["value"]
-            hosts = {host for effect in value.get("effects") or () for host in effect.get("clock") or ()}
+            hosts = {host for effect in value.get("effects") or () for host in effect.get(kind) or ()}
             if (op["type"], value["step"]) in (("ok", "stop"), ("fail", "start")):
                 if (n := active.pop(value["fault"], None)) is not None:
                     faults[n] = (*faults[n][:2], (faults[n][2][0], op["time"]))
@@ -275,7 +282,7 @@ class Stall:
     time: Interval
     length: float
     period: Period | None = None
-    """None for a `paused`."""
+    """None for a `paused`, and for a slow disk."""
 
 
 class Suspect:
@@ -286,6 +293,9 @@ class Suspect:
         self.stalls = [Stall(p.host, p.may_have_lost, p.delay, p) for p in case.periods if p.host in hosts]
         for host in hosts:
             self.stalls += [Stall(host, t, t[1] - t[0]) for t in case.possible(("paused", host).__eq__)]
+            for hit, size, (begin, end) in case.disk_faults:
+                if host in hit and (delay_s := (size or {}).get("delay_s")):
+                    self.stalls.append(Stall(host, (begin, end), min(round(delay_s * 1e9), end - begin)))
         self.long = [stall for stall in self.stalls if 2 * stall.length >= case.lease]
         short = [s for s in self.stalls if s not in self.long and touch(s.time, (since - case.lease, until))]
         greatest = max(sum(stall.length for stall in short if stall.host == host) for host in hosts)

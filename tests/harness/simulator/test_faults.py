@@ -112,6 +112,18 @@ def test_servers_whose_disks_are_slow_take_longer_to_begin_an_epoch() -> None:
     assert time_to_the_next_epoch(1000) - time_to_the_next_epoch(10) > 1000 * MS
 
 
+def test_a_sync_that_hangs_returns_when_its_fault_ends() -> None:
+    ensemble = Ensemble()
+    ensemble.settle()
+    hang = Fault("f1", "disk-slow", 1.0, 10.0, "all", params={"delay_ms": 3_600_000})
+    ensemble.run_faults(hang, Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    ensemble.until(lambda: any(ensemble.process(host).busy for host in ensemble.world.hosts))
+    ensemble.until(lambda: ensemble.is_over("f1"))
+    ended = ensemble.world.now
+    ensemble.settle()
+    assert ensemble.world.now - ended < 60_000 * MS
+
+
 def test_a_leader_that_is_asked_to_steps_down_and_another_server_goes_on_as_before() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()

@@ -137,9 +137,9 @@ def test_machines_suffer_faults_of_their_links_disks_and_servers(hosts: Hosts, t
     faults = [{**kind, "at_s": 2 + 4 * n, "for_s": 2, "targets": "follower"} for n, kind in enumerate(kinds)]
     run = run_with(hosts, tmp_path, faults)
     assert not check(run).broken
-    shown = {op.f: one for op in steps(list(read(run)), "start", "ok") for one in op.value["evidence"].values()}
-    assert shown["disk-slow"]["write_ms"] >= 90
-    assert shown["disk-failing"]["write_error"] == "Input/output error"
+    shown = {op.f: one for op in steps(list(read(run)), "stop", "ok") for one in op.value["evidence"].values()}
+    assert shown["disk-slow"]["mean_ms"] >= 100
+    assert shown["disk-failing"]["syncs"] > 0
 
 
 def test_servers_whose_disks_lied_lose_writes_and_are_not_accused(hosts: Hosts, tmp_path: Path) -> None:
