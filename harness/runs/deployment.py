@@ -323,8 +323,9 @@ class Deployment:
             "stderr": command.output,
             "clock": command.clock if has_faketime else None,
         }
-        if host in self._cluster.hosts_with(SECCOMP):
-            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0}
+        snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
+        if snapshots or host in self._cluster.hosts_with(SECCOMP):
+            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
         if spec.state_files:
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
             server["watch"] = spec.state_files.parse_changed is not None

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import tempfile
@@ -34,7 +35,7 @@ from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import DELAY_MAX_MS, MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
-from onethrone.nemesis.injector.syncs import untrapped_ways
+from onethrone.nemesis.injector.syncs import Syncs, untrapped_ways
 from onethrone.nemesis.injector.volume import Volume
 
 CLOCK_GAP_S = 0.06
@@ -424,6 +425,47 @@ class KillAction(Action):
                     server.down.update(holders)
                     problems.append(str(error))
         return _raise_problems(problems)
+
+
+class PowerCutAction(Action):
+    """The host is cut off, and its server is killed and loses what it has not synced (`nemesis.injector.unsynced`).
+
+    The fault holds the server down, so `KillAction` starts it.
+    """
+
+    do = "power-off"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"sync-data": lambda request: self._supervisor(request).ask("sync-data")}
+
+    def _supervisor(self, request: dict[str, Any]) -> Syncs:
+        server = self.host.server(request)
+        if server.syncs is None or not server.syncs.has_snapshots:
+            raise Refused("%s was not started with snapshots of its syncs (server: syncs)" % server.name)
+        return server.syncs
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        fault_id, server, supervisor = request["fault"], self.host.server(request), self._supervisor(request)
+        server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
+        server.family.signal(signal.SIGSTOP)
+        verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))
+        server.down.add(fault_id)
+        server.paused.discard(fault_id)
+        try:
+            verified.update((yield from server.kill("kill")))
+            self.host.update_watchdog()
+            server.data_changed = True
+            loss = yield from supervisor.ask("lose")
+            if "error" in loss:
+                raise Refused(loss["error"])
+        except (Refused, OSError) as error:
+            raise Indeterminate("%s; the server was killed for it" % error) from None
+        server.report_disk()
+        return {**verified, "backend": "snapshots", **loss}
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        yield from ()
+        return {}
 
 
 class UpgradeAction(Action):

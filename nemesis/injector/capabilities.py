@@ -105,6 +105,7 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
         ("seccomp", seccomp),
+        ("snapshots", lambda: results["seccomp"] or results["nft"]),
         ("device-mapper", device_mapper),
     ):
         results[capability] = test()

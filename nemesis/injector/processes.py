@@ -63,6 +63,7 @@ class ServerProcess:
     def __init__(self, folder: str, definition: dict[str, Any], notify: Callable[..., None]) -> None:
         self.name: str = definition["name"]
         self.definition = definition
+        self._run_folder = os.path.dirname(folder)
         self._notify = notify
         self.proc: linux.Identity | None = None
         self.family = Family(None)
@@ -352,7 +353,7 @@ class ServerProcess:
                     self.clock.reset()
                     environment.update(self.clock.environment())
                 if definition.get("syncs"):
-                    self.syncs = self.syncs or syncs.Syncs()
+                    self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition)
                 life = GuardedFamily(
                     self.syncs.wrapped(definition) if self.syncs else definition["argv"],
                     cwd=definition.get("cwd") or None,

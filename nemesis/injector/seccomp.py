@@ -11,7 +11,7 @@ program, since the kernel does it.  The rules are the kernel's:
 4.  Since Linux 5.19, only a fatal signal interrupts a call that was received, as in a wait for a real disk.  Before
     that, a signal restarts the call, and the same thread sends it again.
 
-Example: `wrapper("door", ["fsync"]) + ["etcd"]` runs etcd, after it has sent the listener to the socket "door".
+Example: `wrapper("door", {"fsync": None}) + ["etcd"]` runs etcd, after it has sent the listener to the socket "door".
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ import fcntl
 import os
 import struct
 import sys
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple, Optional
 
 MACHINES = ("x86_64", "aarch64")
 _AUDIT_ARCHES = (0xC000003E, 0xC00000B7)
@@ -33,16 +33,31 @@ _NUMBERS = {
     "sync": (162, 81),
     "syncfs": (306, 267),
     "sync_file_range": (277, 84),
+    "open": (2, -1),
+    "openat": (257, 56),
+    "openat2": (437, 437),
+    "open_by_handle_at": (304, 265),
+    "pwritev2": (328, 287),
+    "rename": (82, -1),
+    "renameat": (264, 38),
+    "renameat2": (316, 276),
+    "link": (86, -1),
+    "linkat": (265, 37),
+    "io_setup": (206, 0),
+    "io_uring_setup": (425, 425),
     "seccomp": (317, 277),
     "tgkill": (234, 131),
 }
-"""By system call, its number on each of `MACHINES`."""
+"""By system call, its number on each of `MACHINES`; -1 if that has no such call."""
+
+Condition = Optional[tuple[int, int]]
+"""When a call is trapped: if the argument with this index has one of these bits.  None is always."""
 
 # linux/seccomp.h and linux/filter.h
-_RECEIVE, _SEND, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
+_RECEIVE, _SEND, _ID_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
 _NOTIFICATION, _RESPONSE = struct.Struct("=QIIiIQ6Q"), struct.Struct("=QqiI")
 _CONTINUE = _SAME_CPU = 1
-_LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
+_LOAD, _JUMP_IF_EQUAL, _JUMP_IF_ANY, _RETURN = 0x20, 0x15, 0x45, 0x06
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 
 _WRAPPER = """# onethrone: traps the server's syncs
@@ -97,17 +112,18 @@ def _number(name: str) -> int:
     return _NUMBERS[name][MACHINES.index(os.uname().machine)]
 
 
-def wrapper(door: str, calls: Iterable[str]) -> list[str]:
+def wrapper(door: str, calls: Mapping[str, Condition]) -> list[str]:
     """A command that traps these calls, and then executes its remaining arguments.
 
     It sends the listener, or else the error, to the abstract datagram socket `door`, and waits for an answer.
     """
-    numbers = [_number(name) for name in calls]
     arch = _AUDIT_ARCHES[MACHINES.index(os.uname().machine)]
-    program = [(_LOAD, 0, 0, 4), (_JUMP_IF_EQUAL, 0, len(numbers) + 1, arch), (_LOAD, 0, 0, 0)]
-    program += [(_JUMP_IF_EQUAL, len(numbers) - index, 0, number) for index, number in enumerate(numbers)]
-    program += [(_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _NOTIFY)]
-    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in program)
+    allow, notify = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _NOTIFY)
+    program = [(_LOAD, 0, 0, 4), (_JUMP_IF_EQUAL, 1, 0, arch), allow, (_LOAD, 0, 0, 0)]
+    for name, when in calls.items():
+        body = [(_LOAD, 0, 0, 16 + 8 * when[0]), (_JUMP_IF_ANY, 0, 1, when[1]), notify, allow] if when else [notify]
+        program += [(_JUMP_IF_EQUAL, 0, len(body), _number(name)), *body] if _number(name) >= 0 else []
+    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in [*program, allow])
     return [os.path.realpath(sys.executable), "-I", "-S", "-c", _WRAPPER, door, str(_number("seccomp")), code.hex()]
 
 
@@ -134,6 +150,15 @@ def answer(call: Call, error: int = 0) -> None:
     """Let the kernel execute the call, or fail it with this errno."""
     with contextlib.suppress(FileNotFoundError):  # its thread was killed
         fcntl.ioctl(call.listener, _SEND, _RESPONSE.pack(call.id, 0, -error, 0 if error else _CONTINUE))
+
+
+def still_waits(call: Call) -> bool:
+    """Whether the call's thread is alive, and waits for the answer."""
+    try:
+        fcntl.ioctl(call.listener, _ID_VALID, struct.pack("=Q", call.id))
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def signal_thread(pid: int, thread: int, number: int) -> None:

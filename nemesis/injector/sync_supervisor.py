@@ -21,6 +21,9 @@ A request and its answer are one JSON object each, with the same `id`:
     {"do": "begin", "fault": "f1", "delay_ms": 200}     {"filters": 1}          or "fails": true
     {"do": "end", "fault": "f1"}                        `Tally.evidence`
     {"do": "held"}                                      {"threads": [4711]}
+    {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, note what is synced
+    {"do": "sync-data"}                                 {}                      all of it counts as synced
+    {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ import contextlib
 import errno
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -37,8 +41,10 @@ import sys
 import time
 from typing import Any, Callable, NamedTuple
 
-from onethrone.nemesis.injector import linux, seccomp
+from onethrone.nemesis.injector import durable_calls, linux, seccomp
+from onethrone.nemesis.injector.data_files import DataDirectory
 from onethrone.nemesis.injector.seccomp import Call
+from onethrone.nemesis.injector.unsynced import UnsyncedWrites
 
 SYNCS = ("fsync", "fdatasync", "msync", "sync", "syncfs", "sync_file_range")
 MESSAGE_BYTES = 1 << 17
@@ -102,6 +108,7 @@ class Supervisor:
             "begin": self._begin,
             "end": lambda request: self._end(request["fault"]),
             "held": lambda request: {"threads": list(self._held)},
+            "follow": self._follow,
         }
         self._control, self._door, self._spares = control, door, spares
         self._injector: int | None = os.getppid()
@@ -208,6 +215,12 @@ class Supervisor:
         for fault_id in list(self._faults):
             self._end(fault_id)
 
+    def _follow(self, request: dict[str, Any]) -> dict[str, Any]:
+        writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]))
+        self.observers.append(lambda call: durable_calls.observe(writes, call))
+        self.requests.update({"sync-data": lambda _: writes.settle(), "lose": lambda _: writes.lose()})
+        return writes.settle()
+
     def _begin(self, request: dict[str, Any]) -> dict[str, Any]:
         self._faults[request["fault"]] = Tally(request.get("delay_ms", 0) / 1000, request.get("fails", False))
         return {"filters": len(self._listeners)}
@@ -228,4 +241,5 @@ def main() -> None:
     """The arguments are the descriptors of the three sockets."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     Supervisor(*(socket.socket(fileno=int(argument)) for argument in sys.argv[1:])).serve()

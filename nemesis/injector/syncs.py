@@ -3,6 +3,8 @@
 `nemesis.injector.sync_supervisor` has the model.  A server gets a supervisor if its definition has `syncs`:
 
     "syncs": {"wrap_at": 0}     the place in `argv` for the wrapper: after any program of ours, before the real server
+
+With `"snapshots": true` in it, the supervisor also notes what a power cut would take from the server's `data`.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ import time
 from collections.abc import Generator, Iterable
 from typing import Any
 
-from onethrone.nemesis.injector import linux, seccomp
+from onethrone.nemesis.injector import durable_calls, linux, seccomp
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.sync_supervisor import MESSAGE_BYTES, SYNCS
@@ -38,9 +40,10 @@ main()
 
 
 class Syncs:
-    """Starts the supervisor, in a session of its own.  Raises OSError."""
+    """Starts the supervisor, in a session of its own.  `run_folder` holds the server's data.  Raises OSError."""
 
-    def __init__(self) -> None:
+    def __init__(self, run_folder: str, definition: dict[str, Any]) -> None:
+        self.has_snapshots = bool(definition["syncs"].get("snapshots"))
         self._door = "onethrone-syncs-" + os.urandom(8).hex()
         self._ids = itertools.count()
         self._answers: dict[int, dict[str, Any]] = {}
@@ -57,6 +60,9 @@ class Syncs:
                 pass_fds=descriptors,
                 start_new_session=True,
             )
+        if self.has_snapshots:  # the supervisor reads this before it lets the first wrapper go on
+            follow = {"id": next(self._ids), "do": "follow", "folder": run_folder, "data": definition.get("data")}
+            self._control.send(json.dumps(follow).encode())
         self._control.setblocking(False)
         self._spares.setblocking(False)
 
@@ -66,7 +72,8 @@ class Syncs:
             while self._spares.recv(1):
                 pass
         argv, at = definition["argv"], definition["syncs"]["wrap_at"]
-        return [*argv[:at], *seccomp.wrapper(self._door, SYNCS), *argv[at:]]
+        traps = {**dict.fromkeys(SYNCS), **(durable_calls.TRAPS if self.has_snapshots else {})}
+        return [*argv[:at], *seccomp.wrapper(self._door, traps), *argv[at:]]
 
     def exit_code(self) -> int | None:
         """None while the supervisor runs."""

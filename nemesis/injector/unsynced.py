@@ -23,7 +23,7 @@ import contextlib
 import os
 import stat
 import time
-from typing import Any, NamedTuple
+from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector.data_files import (
     CHUNK_BYTES,
@@ -92,13 +92,14 @@ class _File:
 class UnsyncedWrites:
     """Follows the syncs of one server, through all its starts.  Paths may lead through /proc/PID/fd."""
 
-    def __init__(self, directory: DataDirectory) -> None:
+    def __init__(self, directory: Callable[[], DataDirectory]) -> None:
+        """`directory` is called at each use, so that it can refuse a folder that has become a link."""
         self._directory = directory
         self._files: dict[tuple[int, int], _File] = {}
         """By device and inode."""
         self._opening: set[str] = set()
         """The paths that the server has begun to open for synchronous writes.  They may not exist yet."""
-        self._pruned_at = 0.0
+        self._pruned_at = self._all_synced_at = 0.0
         self.unmodeled = ""
         """Why we do not know what is synced; empty if we do."""
 
@@ -113,8 +114,18 @@ class UnsyncedWrites:
 
     def sync_all(self) -> None:
         """All that is in the data directory counts as synced.  Raises OSError and Refused."""
-        for name in files_in(self._directory.listing()):
-            self.sync(os.path.join(self._directory.path, name))
+        directory, self._all_synced_at = self._directory(), time.time()
+        for _ in range(2):  # a rename that is under way may hide a file from one pass
+            for name in files_in(directory.listing()):
+                self.sync(os.path.join(directory.path, name))
+
+    def settle(self) -> dict[str, Any]:
+        """Like `sync_all`, but a failure only makes the server's syncs `unmodeled`."""
+        try:
+            self.sync_all()
+        except (OSError, Refused) as error:
+            self.unmodeled = self.unmodeled or str(error)
+        return {}
 
     def write_synchronously(self, path: str) -> bool:
         """From now on the file loses nothing.  Returns whether it exists.  Raises OSError and Refused."""
@@ -141,25 +152,35 @@ class UnsyncedWrites:
             self.sync(source)
 
     def lose(self) -> dict[str, Any]:
-        """Cut the power, while no process of the server runs.  Returns the evidence.  Raises OSError and Refused."""
-        self.find_opened()
+        """Cut the power, while no process of the server runs.  Returns the evidence, or else the `error`."""
+        try:
+            self.find_opened()
+            directory = self._directory()
+            files = files_in(directory.listing())
+        except (OSError, Refused) as error:
+            self.unmodeled = self.unmodeled or str(error)
         if self.unmodeled:
             return {"unmodeled": self.unmodeled}
-        lost = {name: self._lose(name, status) for name, status in files_in(self._directory.listing()).items()}
-        names = sorted((name for name in lost if lost[name]), key=lambda name: (-lost[name], name))
+        try:
+            lost = {name: self._lose(os.path.join(directory.path, name), status) for name, status in files.items()}
+        except (OSError, Refused) as error:
+            return {"error": str(error)}
         self._opening.clear()
         for file in self._files.values():
             file.synchronous = False
-        self.sync_all()
+        self.settle()
+        names = sorted((name for name in lost if lost[name]), key=lambda name: (-lost[name], name))
         return {"lost_bytes": sum(lost.values()), "lost_files": len(names), "files": names[:NAMED_MAX]}
 
-    def _lose(self, name: str, status: os.stat_result) -> int:
+    def _lose(self, path: str, status: os.stat_result) -> int:
         file = self._files.get((status.st_dev, status.st_ino))
-        if (file and file.synchronous) or time.time() - status.st_mtime > WRITEBACK_S:
+        # A file that we do not know may have been moved here after everything was synced.
+        is_durable = file.synchronous if file else status.st_mtime < self._all_synced_at
+        if is_durable or time.time() - status.st_mtime > WRITEBACK_S:
             return 0
         if status.st_nlink > 1:  # its other name may be in a folder that is not the run's
             return 0
-        with opened(os.path.join(self._directory.path, name), os.O_RDWR) as descriptor:
+        with opened(path, os.O_RDWR) as descriptor:
             return (file.snapshot if file else Snapshot()).put_back(descriptor)
 
     def _file(self, path: str) -> _File | None:
