@@ -1,8 +1,8 @@
 """A server that makes data durable in one way, writes some more, and waits to be killed.
 
-    python3 syncing_program.py FOLDER WAY
+    python3 syncing_program.py WAY
 
-It prints "done" when it has written.  WAYS has, for each way, the files that a power cut must leave.
+It writes to its working directory, and then prints "done".  WAYS has, for each way, the files that a power cut must leave.
 """
 
 from __future__ import annotations
@@ -198,7 +198,6 @@ def files_in(folder: Path) -> Files:
 
 
 if __name__ == "__main__":
-    os.chdir(sys.argv[1])
-    WAYS[sys.argv[2]][0]()
+    WAYS[sys.argv[1]][0]()
     print("done", flush=True)
     signal.pause()
