@@ -174,6 +174,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Promise -> why it is not judged, or how its bound is calculated; for messages."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
+    latency: dict[str, float] = {}
+    """The `delay_ms` and `jitter_ms` of every link, for the whole run.  The bounds include it already."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Bound | None = msgspec.field(default=None, name="lease_s")
@@ -562,6 +564,8 @@ class End(msgspec.Struct):
     reason: str | None = None
     impaired: dict[str, str] = msgspec.field(default_factory=dict, name="hindered")
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
+    latency: dict[str, Any] = {}
+    """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
 
 
 SORTED_TYPES: tuple[type, ...] = (

@@ -39,7 +39,7 @@ import importlib
 import pkgutil
 import random
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from types import ModuleType
 from typing import Any
 
@@ -134,9 +134,18 @@ def kind_noun(name: str) -> str:
 
 def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
     """What a fault changed, from its evidence by host: "n2: 3 files deleted".  Empty if its name says it all."""
+    return _by_host(evidence, KINDS[kind].describe_evidence) if kind in KINDS else ""
+
+
+def describe_measurements(kind: str, evidence: Mapping[str, Any]) -> str:
+    """What the hosts measured while a fault held, from the evidence of its end.  Empty if they measured nothing."""
+    return _by_host(evidence, KINDS[kind].describe_measurement) if kind in KINDS else ""
+
+
+def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str:
     try:
-        changes = {host: KINDS[kind].describe_evidence(own) for host, own in evidence.items()}
-    except (KeyError, TypeError, ValueError):  # a history may hold anything
+        changes = {host: describe(own) for host, own in evidence.items()}
+    except (AttributeError, KeyError, TypeError, ValueError):  # a history may hold anything
         return ""
     return "; ".join(f"{host}: {text}" if len(changes) > 1 else text for host, text in changes.items() if text)
 
@@ -340,7 +349,8 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
-        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, view.candidates))
+        stores = [server for server in view.servers if server not in view.candidates]
+        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, stores, view.candidates))
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1

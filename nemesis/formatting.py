@@ -32,3 +32,15 @@ def describe_links(grudge: Mapping[str, Any]) -> str:
             if edges == {(b, hub) for b in others}:
                 return f"the links from {hub} to {join_names(others)} are"
     return f"{len(edges)} links between {join_names(names)} are"
+
+
+def describe_packets(evidence: Mapping[str, Any]) -> str:
+    """What a delay line has measured; empty for other evidence.
+
+    >>> describe_packets({"packets": 9, "lost": 0, "released": 1, "delay_ms": {"min": 31.0, "mean": 50.2, "max": 69.5}})
+    'packets were 50.2 ms late (31 to 69.5 ms), 1 held until the end'
+    """
+    delay = evidence.get("delay_ms")
+    parts = [f"packets were {delay['mean']:g} ms late ({delay['min']:g} to {delay['max']:g} ms)"] if delay else []
+    counts = {"overtook": "sent ahead", "damaged": "damaged", "released": "held until the end", "lost": "lost"}
+    return ", ".join(parts + [f"{evidence[name]:,} {what}" for name, what in counts.items() if evidence.get(name)])

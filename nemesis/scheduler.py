@@ -352,7 +352,7 @@ class NemesisScheduler:
         active = self._activate(resolved, (first, answers[first].due))
         active.self_started = answers
         invoke = self._start_op("invoke", active, at=answers[first].began)
-        if not resolved.kind.shaped:
+        if not resolved.kind.shaped and answers.keys() >= set(resolved.acting):
             took_ns = max(answer.done for answer in answers.values()) - answers[first].began
             return [invoke, *self._on_start_answers(active, answers, took_ns / 1e6)]
         if len(answers) == 1:

@@ -56,7 +56,7 @@ class TargetForecast(msgspec.Struct, frozen=True):
     stores: int | None = None
     """With a lease, how many of its servers are the store.  The others are candidates."""
     uncommon: list[str] = []
-    """The kinds of its fault sets that need something that most hosts lack, such as netem."""
+    """The kinds of its fault sets that need something that most hosts lack, such as a power command."""
 
 
 class Forecast(msgspec.Struct, frozen=True):

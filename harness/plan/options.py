@@ -41,6 +41,8 @@ MaxDown = Annotated[int, Meta(ge=1, le=99)]
 Probability = Annotated[float, Meta(ge=0, le=1)]
 Repeat = Literal["conditions", "times"]
 HealAfter = Annotated[float, Meta(ge=1, le=DAY_S)]
+Latency = Annotated[float, Meta(ge=0.001, le=60)]
+Jitter = Annotated[float, Meta(ge=0, le=60)]
 StrPath = str | PathLike[str]
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
@@ -93,6 +95,10 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     settle_s: UpToADay | None = None
     """Before each fault and each phase, wait until every server follows one leader, at most this long.  The rest of
     the schedule is delayed by as much.  None: no waiting."""
+    latency_s: Latency | None = None
+    """How late every packet between two hosts is, for the whole run (`harness.plan.latency`)."""
+    jitter_s: Jitter | None = None
+    """How much that latency varies."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -226,6 +232,15 @@ class RunOptions(TypedDict, total=False):
             "A,B",
             key="nemesis.kinds",
             data=ANY_TEXT,
+        ),
+    ]
+    latency_s: Annotated[
+        Latency,
+        Flag(
+            "Delay every packet between two hosts by this much, for the whole run, as between regions. The bounds "
+            "grow with it. Default: none.",
+            "50ms",
+            key="nemesis.latency_s",
         ),
     ]
     promises: Annotated[

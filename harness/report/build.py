@@ -31,7 +31,7 @@ from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.drawing import group_data, observed, run_data
 from onethrone.harness.report.election_view import ElectionView, election_view
 from onethrone.harness.report.explanation import read_explanation
-from onethrone.harness.report.faults import fault_row, kind_descriptions
+from onethrone.harness.report.faults import describe_latency, fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
     as_dict,
     compact,
@@ -246,6 +246,7 @@ def _facts(run: _Run) -> dict[str, Any]:
         "quorum": format_value(as_dict(header.get("quorum")).get("kind")),
         "settings": [format_field(*setting) for setting in as_dict(header.get("settings")).items()],
         "programs": [_program(as_dict(program)) for program in programs] if isinstance(programs, list) else [],
+        "latency": describe_latency(run.timeline),
         "bounds": [format_field(*bound) for bound in bounds.items()],
         "explanations": {promise: format_value(text) for promise, text in explanations.items()},
         "end": run.timeline.now,

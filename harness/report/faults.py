@@ -8,8 +8,9 @@ from typing import Any
 from onethrone.checker.plural import plural
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.nemesis.faults import KINDS, describe_changes, is_refusal, kind_noun
+from onethrone.nemesis.faults import KINDS, describe_changes, describe_measurements, is_refusal, kind_noun
 from onethrone.nemesis.formatting import describe_trigger, join_names
+from onethrone.nemesis.kinds.delay import Delay
 from onethrone.nemesis.kinds.interface import STYLES, on_port
 
 LINKS_NAMED_MAX = 5
@@ -83,6 +84,15 @@ def describe_fault(fault: InjectedFault) -> str:
     return f"{name}: {details}" if details else name
 
 
+def describe_latency(timeline: Timeline) -> str:
+    """The latency of a whole run, and what the hosts measured of it; empty if it had none."""
+    if not (asked := timeline.run and timeline.run.latency):
+        return ""
+    jitter = f" ± {asked['jitter_ms']:g}" if asked.get("jitter_ms") else ""
+    measured = describe_measurements(Delay.name, timeline.end.latency if timeline.end else {})
+    return visible(f"{asked.get('delay_ms', 0):g}{jitter} ms{measured and f'; measured on {measured}'}")
+
+
 def kind_descriptions(timeline: Timeline) -> dict[str, str]:
     """What each kind of fault in the run does, as far as this version knows the kind."""
     kinds = {fault.kind for fault in timeline.faults.values()}
@@ -111,6 +121,7 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
         "evidence": _evidence(fault.evidence),
         "stop_evidence": _evidence(fault.stop_evidence),
         "packets": fault.packets,
+        "measured": visible(truncate(describe_measurements(fault.kind, fault.stop_evidence), EVIDENCE_MAX)),
         "changes": fault.changes,
     }
 
@@ -154,7 +165,8 @@ def _changes(fault: InjectedFault) -> str:
 def _parameters(fault: InjectedFault) -> str:
     stated = {name: value for name, value in fault.parameters.items() if value is not None}
     stated.pop("runs_ordinarily", None)  # it is for the checker, and follows from `change`
-    stated.pop("corrupts", None)  # and this from the kind
+    stated.pop("corrupts", None)  # and these from the kind
+    stated.pop("cuts_clients", None)
     return ", ".join(" ".join(format_field(*field)) for field in stated.items())
 
 

@@ -19,7 +19,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
+from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import releases
@@ -120,6 +121,7 @@ class Deployment:
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
+        self._latency = latency.as_fault(plan.nemesis, list(cluster.remotes))
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self._servers.items() if server.status},
@@ -207,6 +209,19 @@ class Deployment:
             if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
                 paths = {host: f"{self._directory}/{self._servers[host].data_dir}" for host in hosts}
                 self._request_all({host: Request(do=backend.prepare, path=paths[host]) for host in hosts}, deadline_s)
+
+    def start_latency(self, deadline_s: float, hosts: Collection[str] = ()) -> None:
+        """Put the plan's latency in force on these hosts, or on all.  Raises HostError."""
+        if self._latency is not None:
+            requests = self._latency.requests(self._cluster.addresses)
+            self._request_all({host: self._completed(host, requests[host]) for host in hosts or requests}, deadline_s)
+
+    def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
+        """End the plan's latency, and return what each host has measured.  The shutdown retries where this fails."""
+        if self._latency is None:
+            return {}
+        answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
+        return {host: answer.verified for host, answer in answers.items() if answer.ok}
 
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
         """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
@@ -426,6 +441,7 @@ class Deployment:
         for release in list(self._releases.values())[1:]:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
+        self.start_latency(reboots.DEADLINE_S, [host])
         self._injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()

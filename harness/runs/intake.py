@@ -73,7 +73,7 @@ _EVENT_ERRORS = {
     "lost": "it is lost: {reason}",
     "missed": "the controller lost {count} of its injector's events",
     "healed": "its injector received nothing from the controller for too long, and undid every fault",
-    **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
+    **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "repair-failed": "its server's good data cannot be put back: {error}",
     "tail-failed": "its {stream} cannot be read: {error}",

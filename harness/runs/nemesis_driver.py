@@ -33,7 +33,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import Watch
-from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes
+from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
@@ -387,8 +387,9 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     if op.type == "invoke":
         return ""
     if step == STOP:
+        measured = describe_measurements(op.f, op.value["evidence"])
         return (
-            f"{short} is over{election.held.get(op.value.get('held', ''), '')}"
+            f"{short} is over{election.held.get(op.value.get('held', ''), '')}{measured and f'  [{measured}]'}"
             if op.type == "ok"
             else f"{short}: not surely over: {op.error}"
         )

@@ -55,7 +55,7 @@ from onethrone.harness import HarnessError, HostError, Message, Option, Spelling
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
-from onethrone.harness.plan import generator
+from onethrone.harness.plan import generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
@@ -328,6 +328,7 @@ class _Run:
             directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
+            run_schedule.check_latency(plan, capabilities)
             faults: Schedule | LiveFaults
             if self.live:
                 faults = LiveFaults(plan, system, ensemble, capabilities)
@@ -335,7 +336,7 @@ class _Run:
             else:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
                 self.impossible_faults = run_schedule.impossible_usual_kinds(plan, system, capabilities)
-                faults, capabilities = schedule, _needed_capabilities(capabilities, schedule)
+                faults, capabilities = schedule, _needed_capabilities(capabilities, plan, schedule)
                 if left_out:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
@@ -583,6 +584,7 @@ class Phases:
     def start_servers(self) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError."""
         self.deployment.prepare_backends(self.plan.time.start_s)
+        self.deployment.start_latency(self.plan.time.start_s)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)
         if not self.servers:
@@ -759,6 +761,7 @@ class Phases:
         if line := self.rules.describe_end(self.monitor):
             self.progress.log(line)
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
+        measured = self.deployment.stop_latency(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
@@ -778,6 +781,7 @@ class Phases:
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}
+        value |= {"latency": measured} if measured else {}
         self.recorder.note("controller", "info", "end", value)
         for problem in (
             self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
@@ -813,9 +817,12 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     return {host: "; ".join(sentences) for host, sentences in by_host.items()}
 
 
-def _needed_capabilities(capabilities: run_schedule.Capabilities, schedule: Schedule) -> dict[str, dict[str, str]]:
+def _needed_capabilities(
+    capabilities: run_schedule.Capabilities, plan: Plan, schedule: Schedule
+) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
     kinds, needed = {KINDS[fault.kind] for fault in schedule.faults}, {}
+    kinds |= {KINDS[latency.KIND]} if plan.nemesis.latency_s else set()
     for host, of_host in capabilities.items():
         used = {backend.name for kind in kinds if (backend := kind.backend_on(of_host))}
         unused = {name: reason or "no fault of this run needs it" for name, reason in of_host.items()}

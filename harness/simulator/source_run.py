@@ -171,6 +171,7 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
         "max_down": plan.nemesis.max_down,
         "never": plan.nemesis.never,
         "settle_s": plan.nemesis.settle_s,
+        "latency_s": plan.nemesis.latency_s,
     }
     ignored = tuple(name for name, is_set in unsimulated.items() if is_set)
     servers, settings = len(plans.host_names(plan)), settings_from_plan(plan)

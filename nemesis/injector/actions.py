@@ -18,6 +18,7 @@ Example: `PauseAction` stops the server in `apply` and resumes it in `undo`.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import socket
@@ -30,6 +31,7 @@ from typing import Any, Callable, ClassVar
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import MOUNT_S, TICK_MS, MappedDisk
@@ -52,6 +54,8 @@ RELEASE_S = 8.0
 """Maximum seconds from the start of an upgraded server until one of its processes runs the new release."""
 IMPORTS_S = 1.0
 """Seconds after which the search path of a Python is evidence enough of that."""
+LINE_CHECK_S = 0.1
+"""Seconds between two checks of whether a delay line still works."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 
@@ -119,6 +123,8 @@ class NetAction(Action):
     routed    [address]: it is refused if there is no route to one of them
     port      only what goes to or comes from that port
     clients   {"ports", "spared": [address], "user"}: nobody else reaches these ports
+    backend   "delay-line": a line does to all links what the first one says (`nemesis.injector.delay_line`).  With
+              `clients`, it does what their "link" says, and nobody is cut off.  With `only_data`, TCP itself is spared
     """
 
     do = "net"
@@ -126,6 +132,7 @@ class NetAction(Action):
     def __init__(self, host: Host) -> None:
         super().__init__(host)
         self._toggles: dict[str, list[int]] = {}
+        self._lines: dict[str, Line] = {}
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, port = request["fault"], net.check_port(request["port"]) if "port" in request else 0
@@ -138,8 +145,14 @@ class NetAction(Action):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
         packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
-        fault = net.NetFault(self._with_queues(fault_id, links), port=port, clients=clients)
+        fault = net.NetFault(links, port=port, clients=clients)
+        if request.get("backend") == BACKEND:
+            fault = fault._replace(line=self._start_line(request, fault))
+        else:
+            fault = fault._replace(links=self._with_queues(fault_id, links))
         verified = set_net(self.host, fault_id, fault)
+        if "backend" in request:
+            verified["backend"] = request["backend"]
         net.abort_refused(links, self.host.rules.control, port)
         if clients:
             verified["ports"] = clients.ports
@@ -149,6 +162,33 @@ class NetAction(Action):
             self._toggles[fault_id] = [time.monotonic_ns()]
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
         return verified
+
+    def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> Line:
+        link = request["clients"].get("link", {}) if fault.clients else next(iter(fault.links.values()))
+        impairment = Impairment.of(link, bool(request.get("only_data")))
+        peers = [*fault.links, *(fault.clients.spared_addresses if fault.clients else ())]
+        devices = {*map(packet_queues.device_to, peers), LOOPBACK} - ({""} if fault.clients else {"", LOOPBACK})
+        if not devices:
+            raise Refused("there is no route to %s" % ", ".join(peers))
+        line = self._lines[request["fault"]] = Line(free_number([*self._lines.values()]), sorted(devices), impairment)
+        self._watch_line(request["fault"], line)
+        return line
+
+    def _watch_line(self, fault_id: str, line: Line) -> None:
+        """A line's timer.  The rules of a broken line would drop every packet, so they go."""
+        if self._lines.get(fault_id) is not line:
+            return
+        if not line.error:
+            self.host.later(LINE_CHECK_S, lambda: self._watch_line(fault_id, line))
+            return
+        self.host.notify("line-failed", fault=fault_id, error=line.error)
+        with contextlib.suppress(Refused):  # the end of the fault tries again
+            self.host.rules.set(fault_id, None)
+
+    def _stop_line(self, fault_id: str) -> dict[str, Any]:
+        evidence = self._lines[fault_id].stop()
+        del self._lines[fault_id]
+        return evidence
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
         """The links, where each one that needs a queue is replaced by the class of a new queue."""
@@ -184,6 +224,9 @@ class NetAction(Action):
             silent = tcp_retries.long_backoffs(addresses)
             if silent:
                 verified["silent_ms"] = silent
+        if fault_id in self._lines:
+            verified.pop("bytes", None)  # no rule counts a line's packets
+            verified.update(self._stop_line(fault_id))
         if fault_id in self.host.queues.faults:
             self.host.queues.remove(fault_id)
             verified["queues"] = 0
@@ -193,7 +236,7 @@ class NetAction(Action):
         return verified
 
     def faults(self) -> set[str]:
-        return {*self.host.rules.faults, *self.host.queues.faults}
+        return {*self.host.rules.faults, *self.host.queues.faults, *self._lines}
 
     def heal(self) -> Operation:
         yield from ()
@@ -204,6 +247,8 @@ class NetAction(Action):
                 heal()
             except Refused as error:
                 problems.append(str(error))
+        for fault_id in set(self._lines).difference(self.host.rules.faults):
+            self._stop_line(fault_id)
         return _raise_problems(problems)
 
 

@@ -61,6 +61,13 @@ add rule ip {0} output ip daddr 192.0.2.1 dup to 192.0.2.1
 delete table ip {0}
 """.format(TABLE)
 
+LINE_RULES = """
+add table netdev {0}
+add chain netdev {0} egress {{ type filter hook egress device "lo" priority -10; policy accept; }}
+add rule netdev {0} egress ip daddr 192.0.2.1 meta mark set 1 fwd to "lo"
+delete table netdev {0}
+""".format(TABLE)
+
 DEVICE = "onethrone_probe"
 ON_DEVICE = (
     "ip link add {0} type veth && trap 'ip link del {0}' EXIT"
@@ -77,7 +84,8 @@ def probe() -> Generator[float, None, dict[str, str]]:
     results: dict[str, str] = {}
     for capability, test in (
         ("nft", nft),
-        ("dup", lambda: results["nft"] or dup()),
+        ("dup", lambda: results["nft"] or accepts(DUP_RULES)),
+        ("delay-line", lambda: results["nft"] or frames() or accepts(LINE_RULES)),
         ("netem", lambda: queueing("netem", "delay 1ms")),
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
@@ -115,9 +123,9 @@ def nft() -> str:
     return "its table could not be deleted again" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
 
 
-def dup() -> str:
-    """Whether nftables can send a packet twice.  The script is one transaction, which leaves nothing."""
-    result = _run(["nft", "-f", "-"], stdin=DUP_RULES)
+def accepts(rules: str) -> str:
+    """Whether nftables takes these rules.  The script is one transaction, which leaves nothing."""
+    result = _run(["nft", "-f", "-"], stdin=rules)
     return _reason(result) if result.returncode != 0 else ""
 
 

@@ -10,8 +10,9 @@ The rules:
 1.  Only the tables named `onethrone` are touched.  That of the family inet exists while a fault is in force, and not a
     moment longer; those of ip and ip6 while a fault doubles packets, for which nftables has no rule in inet.  (netem
     can double packets, too.  But recent kernels allow it only where no other netem is on the device.)
+    That of netdev exists while a fault diverts packets to a delay line (`nemesis.injector.delay_line`).
 2.  Rules stand at priority -300, before those of a firewall, and drop, reset, or say which queue a packet leaves by;
-    the control path and loopback are accepted first, for our chains alone.  Only a cut of clients reaches loopback.
+    the control path and loopback are accepted first, for our chains alone.  Only faults of clients reach loopback.
 3.  Each rule carries a comment (fault, number, verb), by which it is found again when the table is read back, and adds
     to its fault's counter: how many packets a fault took is part of the evidence that it did anything.
 
@@ -31,9 +32,10 @@ import shutil
 import socket
 import subprocess
 import time
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from onethrone.nemesis.injector import TABLE, packet_queues
+from onethrone.nemesis.injector import TABLE, delay_line, packet_queues
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
@@ -43,8 +45,8 @@ ABORT_S = 2.0
 
 FAULT_ID = re.compile(r"[A-Za-z0-9_]{1,64}\Z")
 
-INET, DUP_FAMILIES = "inet", ("ip", "ip6")
-"""The families of our tables: for everything else, and for packets that are doubled."""
+INET, DUP_FAMILIES, NETDEV = "inet", ("ip", "ip6"), "netdev"
+"""The families of our tables: for everything else, for packets that are doubled, and for delay lines."""
 
 # Printed by `describe tcp dport`, which changes nothing: the end of an answer of `nft -i`.
 _END = b"payload expression, datatype inet_service"
@@ -131,7 +133,7 @@ def delete_tables(within_s: float = 20.0) -> list[str]:
     """
     until = time.monotonic() + within_s
     while True:
-        for family in (INET, *DUP_FAMILIES):
+        for family in (INET, *DUP_FAMILIES, NETDEV):
             with contextlib.suppress(OSError, Refused, subprocess.TimeoutExpired):
                 subprocess.run(
                     [nft_path(), "-f", "-"], input=_removal(family).encode(), timeout=DEADLINES.blocking(5), check=False
@@ -215,6 +217,7 @@ class NetFault(NamedTuple):
     cut: bool = True  # False in the half of a flap in which the links work
     port: int = 0  # if set, only packets to or from this port
     clients: ClientCut | None = None
+    line: delay_line.Line | None = None  # if set, the packets to the links and of the clients go there instead
 
 
 class Rules:
@@ -224,8 +227,8 @@ class Rules:
         self.nft = Nft(folder)
         self.faults: dict[str, NetFault] = {}
         self.control: list[ControlPath] = []
-        self._dup_families: list[str] = []
-        """The families of which there is a table that doubles packets."""
+        self._other_families: list[str] = []
+        """The families beside inet of which there is a table."""
 
     def set(self, fault_id: str, fault: NetFault | None) -> dict[str, Any]:
         """Put a fault in force, change it, or (None) undo it; returns what was read back from the kernel.
@@ -269,13 +272,13 @@ class Rules:
 
     def _replace(self, removed: str | None) -> str:
         if not self.faults:
-            output = self.nft.run(*map(_removal, (INET, *self._dup_families)), "list tables")
+            output = self.nft.run(*map(_removal, (INET, *self._other_families)), "list tables")
             if any(line.split()[2:] == [TABLE] for line in output.splitlines()) or "Error:" in output:
                 raise Refused("the table %s cannot be removed: %s" % (TABLE, output.strip()))
-            self._dup_families = []
+            self._other_families = []
             return ""
-        before, rules = self._dup_families, [rule for fault in self.faults.items() for rule in _rules(*fault)]
-        self._dup_families = sorted({rule.family for rule in rules} - {INET})
+        before, rules = self._other_families, [rule for fault in self.faults.items() for rule in _rules(*fault)]
+        self._other_families = sorted({rule.family for rule in rules} - {INET})
         script, expected = self._render(rules, removed, before)
         output = self.nft.run(script, *self._listing())
         if "Error:" in output:
@@ -289,12 +292,12 @@ class Rules:
         return output
 
     def _listing(self) -> list[str]:
-        return ["list table %s %s" % (family, TABLE) for family in (INET, *self._dup_families)]
+        return ["list table %s %s" % (family, TABLE) for family in (INET, *self._other_families)]
 
     def _render(self, rules: list[Rule], removed: str | None, before: list[str]) -> tuple[str, list[str]]:
-        """The script, and the comments that it leaves.  `before`: the families that had a table for doubling."""
-        commands = []
-        for family in (INET, *self._dup_families):
+        """The script, and the comments that it leaves.  `before`: the families beside inet that had a table."""
+        commands = self._render_lines(rules) if NETDEV in self._other_families else []
+        for family in (INET, *(family for family in self._other_families if family != NETDEV)):
             table = "%s %s" % (family, TABLE)
             commands.append("add table " + table)
             for chain in ("input", "output"):
@@ -317,8 +320,23 @@ class Rules:
             commands += ["add rule %s %s" % (table, text) for text in accepted + fault_rules]
             if removed is not None and (family == INET or family in before):
                 commands.append("delete counter %s c_%s" % (table, removed))
-        commands += [_removal(family) for family in before if family not in self._dup_families]
+        commands += [_removal(family) for family in before if family not in self._other_families]
         return "; ".join(commands), sorted(rule.comment for rule in rules)
+
+    def _render_lines(self, rules: list[Rule]) -> list[str]:
+        """The table that diverts packets to delay lines.  It is made anew, since its chains depend on the faults."""
+        table = "%s %s" % (NETDEV, TABLE)
+        chain = 'add chain %s %%s { type filter hook %%s device "%%s" priority -300; policy accept; }' % table
+        commands = [_removal(NETDEV), "add table " + table, chain % ("read", "ingress", delay_line.LOOPBACK)]
+        texts = ["read meta mark %d-%d drop" % (delay_line.FIRST_MARK + 256, delay_line.LAST_MARK)]
+        for device in sorted({device for fault in self.faults.values() if fault.line for device in fault.line.inlets}):
+            name = _egress_chain(device)
+            commands.append(chain % (name, "egress", device))
+            texts += ["%s %s tcp sport %d accept" % (name, _to(peer.address), peer.port) for peer in self.control]
+            # A packet that comes out of a line has forgotten its queue.
+            texts += ["%s %s meta priority set %s continue" % (name, *queue) for queue in _queues(self.faults.values())]
+        texts += [rule.text for rule in sorted(rules, key=lambda rule: rule.line_mark) if rule.family == NETDEV]
+        return commands + ["add rule %s %s" % (table, text) for text in texts]
 
     def _packets(self, listing: str) -> dict[str, dict[str, int]]:
         rows = re.findall(r"counter c_(\w+) \{\s*packets (\d+) bytes (\d+)", listing)
@@ -340,10 +358,13 @@ class Rule(NamedTuple):
     family: str
     text: str
     comment: str
-    on_loopback: bool
+    on_loopback: bool = False
+    line_mark: int = 0
 
 
 def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
+    if fault.line is not None:
+        return _line_rules(fault_id, fault, fault.line)
     rules = []
     for number, (chain, match, verb) in enumerate(_matches(fault)):
         comment, (name, *to) = "%s %d %s" % (fault_id, number, verb), verb.split()
@@ -361,15 +382,62 @@ def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
     return rules
 
 
+def _line_rules(fault_id: str, fault: NetFault, line: delay_line.Line) -> list[Rule]:
+    rules: list[Rule] = []
+    for device, mark in line.inlets.items():
+        on_loopback = device == delay_line.LOOPBACK
+        matches = [] if on_loopback else [_to(address) + port for address in fault.links for port in _ports(fault)]
+        matches += _client_traffic(fault.clients, on_loopback) if fault.clients else []
+        unseen = "%s meta mark != %d-%d" % (_egress_chain(device), line.mark, delay_line.LAST_MARK)
+        divert = "meta mark set %d %s" % (mark, "accept" if on_loopback else 'fwd to "%s"' % delay_line.LOOPBACK)
+        for match in matches:
+            comment = "%s %d line" % (fault_id, len(rules))
+            text = '%s %s %s comment "%s"' % (unseen, match, divert, comment)
+            rules.append(Rule(NETDEV, text, comment, line_mark=line.mark))
+    return rules
+
+
+def _client_traffic(cut: ClientCut, on_loopback: bool) -> list[str]:
+    """What the server sends to its clients.  Where a user is spared, on loopback it is what they send instead."""
+    if not on_loopback:
+        return [match for chain, match, _ in _remote_client_matches(cut) if chain == "output"]
+    if cut.spared_uid is None:
+        return ["tcp sport " + _set(cut.ports)]
+    return ["tcp dport %s meta skuid != %d" % (_set(cut.ports), cut.spared_uid)]
+
+
+def _queues(faults: Iterable[NetFault]) -> list[tuple[str, str]]:
+    """The match and the class of each queue."""
+    matches = [match for fault in faults if fault.line is None for match in _matches(fault)]
+    return [(match, verb.split()[1]) for _, match, verb in matches if verb.startswith("queue ")]
+
+
+def _egress_chain(device: str) -> str:
+    return "from_" + device.encode().hex()
+
+
+def _to(address: str) -> str:
+    return "%s daddr %s" % ("ip6" if ":" in address else "ip", address)
+
+
+def _set(ports: list[int]) -> str:
+    return "{ %s }" % ", ".join(map(str, ports))
+
+
+def _ports(fault: NetFault) -> list[str]:
+    """What to add to a match, for each of the ways in which a packet may have the fault's port."""
+    matches = [" %s %s %d" % (name, end, fault.port) for name in ("tcp", "udp") for end in ("dport", "sport")]
+    return matches if fault.port else [""]
+
+
 def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
     if not fault.cut:
         return []
     if fault.isolate:
         return [("input", "", "isolate"), ("output", "", "isolate")]
     matches = _client_matches(fault.clients) if fault.clients else []
-    port_matches = [" %s %s %d" % (name, end, fault.port) for name in ("tcp", "udp") for end in ("dport", "sport")]
     for address, link in fault.links.items():
-        for port_match in port_matches if fault.port else [""]:
+        for port_match in _ports(fault):
             matches += _link_matches(address, link, port_match)
     return matches
 
@@ -404,18 +472,23 @@ def _client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
 
     Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses.
     """
-    ports = "{ %s }" % ", ".join(map(str, cut.ports))
+    ports = _set(cut.ports)
     requests = "%s tcp dport %s" % (_LOOPBACK, ports)
     if cut.spared_uid is not None:
         requests += " meta skuid != %d" % cut.spared_uid
     matches = [("output", requests + " tcp flags & syn != 0", "reset"), ("output", requests, "drop")]
     if cut.spared_uid is None:
         matches.append(("output", "%s tcp sport %s tcp flags & rst == 0" % (_LOOPBACK, ports), "drop"))
+    return matches + _remote_client_matches(cut)
+
+
+def _remote_client_matches(cut: ClientCut) -> list[tuple[str, str, str]]:
+    matches = []
     for family, version in (("ip", 4), ("ip6", 6)):
         spared = ", ".join(address for address in cut.spared_addresses if (":" in address) == (version == 6))
         for chain, remote, local in (("input", "saddr", "dport"), ("output", "daddr", "sport")):
-            others = "%s %s != { %s }" % (family, remote, spared) if spared else "meta nfproto ipv%d" % version
-            matches.append((chain, "%s tcp %s %s" % (others, local, ports), "drop"))
+            others = "%s %s != { %s }" % (family, remote, spared) if spared else "%s version %d" % (family, version)
+            matches.append((chain, "%s tcp %s %s" % (others, local, _set(cut.ports)), "drop"))
     return matches
 
 

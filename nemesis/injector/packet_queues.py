@@ -40,7 +40,15 @@ QUEUE_S = 10
 
 Link = dict[str, Any]
 
-VERBS = ("slow", "delay", "reorder", "corrupt", "hold")
+_PARAMETERS = {
+    "slow": ("bytes_per_s",),
+    "delay": ("delay_ms", "jitter_ms"),
+    "reorder": ("percent", "delay_ms"),
+    "corrupt": ("percent",),
+    "hold": (),
+}
+_RANGES = {"bytes_per_s": (100, 1e9), "delay_ms": (1, 60_000), "jitter_ms": (0, 60_000), "percent": (0.01, 100)}
+VERBS = tuple(_PARAMETERS)
 
 HELD_BYTES_PER_S = 8
 """What a link that is held up still carries: a small packet in eight seconds.  The kernel counts no lower rate."""
@@ -82,7 +90,7 @@ class Queues:
         free = (minor for minor in range(3, 0xFFF) if minor not in taken)
         planned = {}
         for (address, link), minor in zip(links.items(), free):
-            device = _device(address)
+            device = device_to(address)
             if not device:
                 continue
             arguments = _holding_tbf(HELD_BYTES_PER_S, _frame_bytes(device)) if "hold" in link else discipline(link)
@@ -148,34 +156,36 @@ class Queues:
 
 def check_routes(addresses: list[str]) -> None:
     """Raises Refused if this host has no route to one of the addresses."""
-    unrouted = [address for address in addresses if not _device(address)]
+    unrouted = [address for address in addresses if not device_to(address)]
     if unrouted:
         raise Refused("there is no route to %s" % ", ".join(unrouted))
 
 
 def discipline(link: Link) -> str:
     """The discipline's arguments for tc.  Raises Refused."""
-    verb, params = next((verb, link[verb]) for verb in VERBS if verb in link)
-    if not isinstance(params, dict) or set(link) != {verb}:
-        raise Refused("a link that is queued takes one of %s, with an object" % ", ".join(VERBS))
-
-    def number(name: str, low: float, high: float) -> float:
-        value = params.get(name)
-        if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
-            raise Refused("%s: %s: %r is not a number from %g to %g" % (verb, name, value, low, high))
-        return float(value)
-
+    verb, numbers = parse(link)
     if verb == "slow":
-        rate = int(number("bytes_per_s", 100, 1e9))
+        rate = int(numbers["bytes_per_s"])
         return "tbf rate %dbps burst %d limit %d" % (rate, max(3000, rate // 10), max(30_000, rate * QUEUE_S))
     if verb == "delay":
-        jitter = number("jitter_ms", 0, 60_000) if "jitter_ms" in params else 0.0
-        return "netem limit 100000 delay %gms %gms" % (number("delay_ms", 1, 60_000), jitter)
-    share = number("percent", 0.01, 100)
+        return "netem limit 100000 delay %(delay_ms)gms %(jitter_ms)gms" % numbers
     if verb == "reorder":
         # netem sends this share at once, and the others after the delay.
-        return "netem limit 100000 delay %gms reorder %g%%" % (number("delay_ms", 1, 60_000), share)
-    return "netem limit 100000 %s %g%%" % (verb, share)
+        return "netem limit 100000 delay %(delay_ms)gms reorder %(percent)g%%" % numbers
+    return "netem limit 100000 corrupt %(percent)g%%" % numbers
+
+
+def parse(link: Link) -> tuple[str, dict[str, float]]:
+    """The verb of a link that is queued, and its numbers.  Raises Refused."""
+    verb = next((verb for verb in VERBS if verb in link), "")
+    if set(link) != {verb} or not isinstance(link[verb], dict):
+        raise Refused("a link that is queued takes one of %s, with an object" % ", ".join(VERBS))
+    numbers = {name: link[verb].get(name, 0 if name == "jitter_ms" else None) for name in _PARAMETERS[verb]}
+    for name, value in numbers.items():
+        low, high = _RANGES[name]
+        if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
+            raise Refused("%s: %s: %r is not a number from %g to %g" % (verb, name, value, low, high))
+    return verb, numbers
 
 
 def _holding_tbf(bytes_per_s: int, burst: int) -> str:
@@ -255,7 +265,7 @@ def _handles(device: str) -> list[str]:
     return [qdisc["handle"] for qdisc in json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")]
 
 
-def _device(address: str) -> str:
+def device_to(address: str) -> str:
     """The device that packets to the address leave by; empty if there is no route."""
     try:
         routes = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")

@@ -65,6 +65,11 @@ NETEM = _network(
     "The host's kernel needs the module sch_netem (Debian: linux-image-amd64; modprobe sch_netem).",
     common=False,
 )
+DELAY_LINE = _network(
+    "delay-line",
+    "The host needs Linux 5.16 and nftables 1.0.1 or later; in a container also NET_RAW.",
+    builds_on="nft",
+)
 FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, network=True)
 
 FAKETIME = Backend(

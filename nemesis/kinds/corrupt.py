@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.backends import DELAY_LINE, NETEM
 from onethrone.nemesis.kinds.interface import PERCENT, AtSender, Draw, FaultTemplate, Params
 
 
@@ -13,7 +13,7 @@ class Corrupt(AtSender):
     noun = "packet corruption"
     link_state = "corrupting packets"
     doc = "A random fraction of the packets has a bit flipped."
-    backends = (NETEM,)
+    backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT}
     others = (FaultTemplate(name, "random", "isolate"),)
     drawn = Draw.ALWAYS

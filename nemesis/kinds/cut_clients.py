@@ -29,7 +29,7 @@ class CutClients(OnServers):
     stop_verbs = ("can be reached by clients again", "can be reached by clients again")
     simulation = "CutClients"
 
-    def grudge(self, hosts: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         return {host: list(candidates) for host in hosts if candidates}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:

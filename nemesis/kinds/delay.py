@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.backends import DELAY_LINE, NETEM
 from onethrone.nemesis.kinds.interface import DELAY_MS, AtSender, Draw, FaultTemplate, Param, Params, log_uniform
 
 
@@ -12,8 +12,11 @@ class Delay(AtSender):
     name = "delay"
     noun = "packet delay"
     link_state = "delaying packets"
-    doc = "Packets on the links arrive late, by the delay plus or minus the jitter."
-    backends = (NETEM,)
+    doc = (
+        "Packets on the links arrive late, by the delay plus or minus the jitter. Each packet draws its own jitter, so "
+        "packets may overtake each other."
+    )
+    backends = (NETEM, DELAY_LINE)
     params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}
     others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 10

@@ -34,7 +34,7 @@ from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.formatting import describe_links, join_names
+from onethrone.nemesis.formatting import describe_links, describe_packets, join_names
 from onethrone.nemesis.kinds.backends import NFT, Backend
 
 Params = dict[str, Any]
@@ -382,11 +382,12 @@ class Kind:
         """
         raise NotImplementedError
 
-    def grudge(self, hosts: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         """The links that a kind without a shape cuts as well.
 
         Args:
             hosts: The hosts that it hits.
+            stores: The hosts of the store, in a run with a lease.
             candidates: The hosts that compete for a lease.
         """
         return {}
@@ -437,6 +438,10 @@ class Kind:
         Raises:
             KeyError, TypeError, ValueError: The evidence is not that of this kind.
         """
+        return ""
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        """Like `describe_evidence`, for what a host measured while the fault held, and reported at its end."""
         return ""
 
 
@@ -514,7 +519,7 @@ class OnLinks(Kind):
         return [{"degraded" if "port" in params else "drops" if loses_all else self.effect: grudge}]
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        return list(_reversed(grudge)) if self.at_sender else hosts
+        return list(by_sender(grudge)) if self.at_sender else hosts
 
     def link(self, params: Params) -> dict[str, Any]:
         """What the injector does to the packets of each link.
@@ -550,7 +555,7 @@ class OnLinks(Kind):
                 **({"routed": [addresses[other][0] for other in others]} if self.at_sender else {}),
                 **extra,
             }
-            for host, others in (_reversed(grudge) if self.at_sender else grudge).items()
+            for host, others in (by_sender(grudge) if self.at_sender else grudge).items()
         }
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
@@ -567,18 +572,22 @@ class AtSender(OnLinks):
     def link(self, params: Params) -> dict[str, Any]:
         return {self.name: params}
 
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return describe_packets(evidence)
+
 
 def on_port(params: Mapping[str, Any]) -> str:
     """The words " on port 2888" if these parameters of a fault name a port; otherwise empty."""
     return f" on port {params['port']}" if params.get("port") else ""
 
 
-def _reversed(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
-    by_sender: dict[str, list[str]] = {}
+def by_sender(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    """The links of a grudge, as the receivers of each sender."""
+    receivers: dict[str, list[str]] = {}
     for host, others in grudge.items():
         for other in others:
-            by_sender.setdefault(other, []).append(host)
-    return by_sender
+            receivers.setdefault(other, []).append(host)
+    return receivers
 
 
 def log_uniform(rng: random.Random, low: float, high: float) -> int:

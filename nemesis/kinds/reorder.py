@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.backends import NETEM
+from onethrone.nemesis.kinds.backends import DELAY_LINE, NETEM
 from onethrone.nemesis.kinds.interface import DELAY_MS, PERCENT, AtSender, Draw, FaultTemplate, Params, log_uniform
 
 
@@ -13,7 +13,7 @@ class Reorder(AtSender):
     noun = "packet reordering"
     link_state = "reordering packets"
     doc = "A random fraction of the packets overtakes the others, which are delayed."
-    backends = (NETEM,)
+    backends = (NETEM, DELAY_LINE)
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
     others = (FaultTemplate(name, "", "shatter"),)
     drawn = Draw.ALWAYS

@@ -148,7 +148,7 @@ def faults_of(folder: Path) -> list[dict[str, Any]]:
 def usual_faults(folder: Path) -> list[Fault]:
     """The faults of a run that any host can do.  The simulator draws others too, which a kernel may refuse."""
     faults = schedules.load(folder / "schedule.json").faults
-    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in ("netem", "device-mapper")]
+    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs != "device-mapper"]
 
 
 def runs_it_again(result: CommandResult, run: Run) -> None:

@@ -19,7 +19,7 @@ from onethrone.nemesis.faults import (
     conflicts,
     resolve,
 )
-from onethrone.nemesis.kinds.interface import EFFECTS
+from onethrone.nemesis.kinds.interface import EFFECTS, by_sender
 from onethrone.nemesis.targets import ClusterView
 from tests.nemesis import fault_tables
 
@@ -92,6 +92,7 @@ def test_what_a_kernel_does_to_packets_that_are_sent_is_asked_of_the_sender() ->
     link = {"delay": {"delay_ms": 50}}
     assert fault("delay", shape="deaf", delay_ms=50).requests(ADDRESSES) == {
         host: {"do": "net", "fault": "f1", "links": {"10.0.0.2": link, "fd00::2": link}, "routed": ["10.0.0.2"]}
+        | {"backends": ["netem", "delay-line"]}
         for host in ("n1", "n3")
     }
 
@@ -160,6 +161,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "tbf",
         "frames",
         "netem",
+        "delay-line",
         "dup",
         "faketime",
         "step-down",
@@ -196,3 +198,17 @@ def test_the_clients_of_a_store_are_its_candidates() -> None:
     fault, hosts = Fault("f1", "cut-clients", 0, 1, "n1"), ("n1", "n2", "n3")
     assert resolve(fault, ClusterView(hosts), seed=1).effects == []
     assert resolve(fault, ClusterView(hosts, candidates=hosts[1:]), seed=1).effects == [{"drops": {"n1": ["n2", "n3"]}}]
+
+
+@pytest.mark.parametrize(
+    ("targets", "links"),
+    [("n3", {"n1": ["n3"], "n2": ["n3"]}), ("n1", {"n1": ["n3", "n4"]})],
+    ids=["a candidate", "a server of the store"],
+)
+def test_a_slow_store_is_made_at_the_servers_that_answer(targets: str, links: dict[str, list[str]]) -> None:
+    hosts = ("n1", "n2", "n3", "n4")
+    resolved = resolve(Fault("f1", "slow-store", 0, 1, targets), ClusterView(hosts, candidates=hosts[2:]), seed=1)
+    requests = resolved.requests({host: [host] for host in hosts})
+    assert {host: list(request["links"]) for host, request in requests.items()} == links
+    assert (resolved.acting, by_sender(resolved.effects[0]["degraded"])) == (tuple(links), links)
+    assert "size" not in resolved.value("start"), "a store that never answers is never small"

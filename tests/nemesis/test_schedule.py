@@ -124,10 +124,10 @@ def test_a_kind_that_no_host_can_do_is_refused_by_name() -> None:
 
 def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None:
     drawn = draw(1, 5, capabilities=NETEM, kinds=("delay", "kill"))
-    refused = drawn.refusals({"n1": {"netem": ""}, "n2": {"netem": "this kernel has no netem"}})
+    refused = drawn.refusals({"n1": {"netem": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}})
     assert len(refused) == 1
     assert refused[0].startswith("n2 cannot do delay (f")
-    assert refused[0].endswith("): this kernel has no netem")
+    assert refused[0].endswith("): no netem; too old")
 
 
 @pytest.mark.parametrize("act_s", [None, 0.0, 12.0, 40.0])

@@ -59,9 +59,11 @@ class Script:
             self.add(at_s, host, "act", {"window_ns": round(STEP_S * 1e9), "token": token, **folded, **last})
         return self
 
-    def fault(self, kind: str, hosts: list[str], since_s: float, until_s: float, effect: dict[str, Any]) -> Self:
+    def fault(
+        self, kind: str, hosts: list[str], since_s: float, until_s: float, effect: dict[str, Any], **params: Any
+    ) -> Self:
         self.faults += 1
-        value = {"fault": f"f{self.faults}", "hosts": hosts, "targets": hosts}
+        value = {"fault": f"f{self.faults}", "hosts": hosts, "targets": hosts, **params}
         value |= {"shape": "from-store", "grudge": effect["drops"]} if "drops" in effect else {}
         evidence = {"evidence": {host: {"rules": 1} for host in hosts}}
         for at_s, step in ((since_s, {"step": "start", "effects": [effect]}), (until_s, {"step": "stop"})):
@@ -74,6 +76,9 @@ class Script:
     ) -> Self:
         others = list(peers or self.stores or [other for other in CANDIDATES if other != host])
         return self.fault(kind, [host], since_s, until_s, {"drops": {host: others} | {peer: [host] for peer in others}})
+
+    def slow_store(self, host: str, since_s: float, until_s: float, **params: Any) -> Self:
+        return self.fault("slow-store", [host], since_s, until_s, {"degraded": {host: self.stores}}, **params)
 
     def pause(self, host: str, since_s: float, until_s: float) -> Self:
         return self.fault("pause", [host], since_s, until_s, {"paused": [host]})

@@ -29,6 +29,7 @@ Cause = Literal[
     "cut-off",  # one fault cut it off from a quorum, or from the store of its lease
     "refused",  # that store refused its connections
     "store-lost",  # that store did not work
+    "store-slow",  # that store answered too late, or not at all
     "degraded",  # a lesser fault, such as packet loss, may have cost it the lease
     "lost-quorum",  # too many of its followers were down or out of reach
     "abandoned",  # its followers gave up on it, although no fault kept them apart
@@ -67,6 +68,7 @@ CAUSES: dict[Cause, CauseWords] = {
     "cut-off": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
     "refused": CauseWords("refused", "{old} {was} refused by {servers}"),
     "store-lost": CauseWords("store unavailable", "the store {was} unavailable", "{old} lost contact with its store"),
+    "store-slow": CauseWords("slow store", "the store {was} too slow to answer {old}"),
     "degraded": CauseWords("a lesser fault", "the {fault} {was} in force"),
     "lost-quorum": CauseWords(
         "lost its quorum", "{old} {lost} {servers}, and thus its quorum", "{old} lost its quorum"

@@ -33,14 +33,18 @@ from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 from onethrone.nemesis.faults import is_refusal
+from onethrone.nemesis.kinds.to_clients import SlowStore
 
 RENEWAL_SHARE = 0.6
 """The least share of a lease that is left when a fault begins.  Clients renew about three times a lease."""
+DEADLINE_SHARE = 0.25
+"""The share of a lease from which a late answer is too late.  A renewal may take two requests."""
 SLACK_NS = 100_000_000
 
-Effect = Literal["down", "paused", "cut", "store", "clock", "degraded"]
+Effect = Literal["down", "paused", "cut", "store", "slow", "clock", "degraded"]
 """cut        it cannot reach a store that works
 store      the store does not work for anybody
+slow       the store answers it later than a client waits
 degraded   it may still get through"""
 
 
@@ -66,6 +70,7 @@ class Disruption(NamedTuple):
             "paused": "paused",
             "cut": "refused" if is_refusal(self.fault.kind) else "cut-off",
             "store": "store-lost",
+            "slow": "store-slow",
         }
         return causes.get(self.effect, "degraded")
 
@@ -242,10 +247,18 @@ class Disruptions:
         if not any((host, peer) not in impact.cut for peer in working):
             is_apart = all((host, peer) in impact.cut for peer in peers)
             return "cut" if is_apart or any(self._works(impact, store) for store in self._stores) else "store"
+        if self._is_too_slow(impact.fault) and all((host, peer) in impact.degraded for peer in working):
+            return "slow"
         if host in impact.fault.affected("clock"):
             return "clock"
         on_links = any((host, peer) in impact.cut or (host, peer) in impact.degraded for peer in peers)
         return "degraded" if on_links or host in impact.impaired or self._touches_store(impact) else None
+
+    def _is_too_slow(self, fault: InjectedFault) -> bool:
+        """Whether it is a slow store that answers too late for a renewal."""
+        delay_ms = fault.parameters.get("delay_ms")
+        is_in_time = isinstance(delay_ms, int | float) and delay_ms * 1e6 < DEADLINE_SHARE * self.lease_ns
+        return fault.kind == SlowStore.name and not is_in_time
 
     def _peers(self, host: str) -> list[str]:
         """The hosts that a candidate needs: its stores, or the other candidates if there is no store."""

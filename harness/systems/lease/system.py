@@ -55,6 +55,7 @@ from onethrone.harness.systems.toml_system.system import (
     with_settings,
 )
 from onethrone.nemesis import lease_storm
+from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
 FIRST_ACT_S, FIRST_PROBED_ACT_S = 30.0, 90.0
 """The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
@@ -185,8 +186,11 @@ class LeaseSystem:
         file = self.file
         if self.store.system and host not in self._candidates:
             return replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
+        spec = candidate.server(self._candidates[host], self._nodes[host])
+        of_store = {} if self.store.system else dict.fromkeys(TO_CLIENTS, "these candidates have no store")
         return replace(
-            candidate.server(self._candidates[host], self._nodes[host]),
+            spec,
+            unsupported_faults={**spec.unsupported_faults, **of_store},
             programs=programs.needed(file.programs.values(), file.start, file.user),
             events=filled_events(file.events, self._values(host)),
             shell_commands=self._shell_commands(host),

@@ -40,6 +40,7 @@ from onethrone.harness.systems.toml_system.placeholders import fill
 from onethrone.harness.systems.toml_system.schema import parse, read_document
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
+from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
@@ -246,7 +247,8 @@ class TomlSystem:
     def _unsupported_faults(self) -> Mapping[str, str]:
         reasons = {"clock": "the clock cannot be skewed for a system that a TOML file describes"}
         if self._file.user == "root":
-            reasons["cut-clients"] = "its commands run as root, so their connections look like those of its clients"
+            why = "its commands run as root, so their connections look like those of its clients"
+            reasons |= dict.fromkeys(("cut-clients", *TO_CLIENTS), why)
         return reasons
 
     def _configuration(self, host: str) -> dict[str, Any]:

@@ -47,7 +47,8 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
         assert words in out
-    assert "and many cannot: delay, reorder, corrupt" in out
+    _, rare, _ = command(capsys, "campaign", "--system", "etcd", "--kinds", "kill,freeze", "--for", "10m", "--dry-run")
+    assert ("and many cannot" in out, "and many cannot: freeze" in rare) == (False, True)
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
     assert not list(Path().iterdir())
 
@@ -55,8 +56,8 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
 def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the set `all`, which lists no kinds, has those that need netem."""
-    hosts = SimpleNamespace(capabilities={"n1": {"netem": "its kernel has no netem"}})
+    """Only the set `all`, which lists no kinds, has those that delay packets."""
+    hosts = SimpleNamespace(capabilities={"n1": {"netem": "its kernel has no netem", "delay-line": "too old"}})
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)

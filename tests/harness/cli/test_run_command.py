@@ -301,14 +301,14 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds
         Fault("f2", "delay", 3.0, 1.0, "leader", params={"delay_ms": 50}),
         Fault("f3", "corrupt", 3.0, 1.0, "leader", params={"percent": 5}),
     )
-    capabilities = {name: {"netem": "no netem here"} for name in names}
+    capabilities = {name: {"netem": "no netem here", "delay-line": "too old"} for name in names}
     schedule = Schedule(
         seed=9, servers=3, duration_s=44.0, warm_up_s=2.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=faults
     )
     with pytest.raises(UsageError) as refused:
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
     assert str(refused.value).splitlines() == [
-        "schedule: n1, n2, n3 cannot do delay (f2): no netem here",
-        "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here",
+        "schedule: n1, n2, n3 cannot do delay (f2): no netem here; too old",
+        "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here; too old",
         "  Leave these kinds out: --kinds kill",
     ]

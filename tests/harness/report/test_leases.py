@@ -125,6 +125,10 @@ def taken_over(stores: int = 1) -> Script:
         pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
         pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),
         pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut-off", "f2", False, id="all of them"),
+        pytest.param(taken_over().slow_store("n2", 20, 50), "store-slow", "f1", False, id="no answers"),
+        pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2500), "store-slow", "f1", False, id="late ones"),
+        pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2000), "degraded", "f1", True, id="a little late"),
+        pytest.param(taken_over().slow_store("n4", 20, 50), "unknown", None, False, id="late for another"),
     ],
 )
 def test_the_fault_that_cost_the_lease(
@@ -138,6 +142,12 @@ def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> No
     script = Script().acts("n2", 3, 20).add(20.1, "n2", "stopped", {"how": "exit", "code": 1})
     [change] = takeovers_of(timeline_of(script.cut("n2", 20.5, 50).acts("n3", 30), tmp_path))
     assert (change.cause, change.fault) == ("crashed", None)
+
+
+def test_a_slow_store_excuses_no_overlap_and_the_story_blames_it(tmp_path: Path) -> None:
+    story = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
+    assert "n2 lost its lease when the store was too slow to answer it, and still acted" in story
+    assert "20.000 s  The store answers n2 4 s late. [f1]" in story
 
 
 def test_the_story_of_an_overlap(tmp_path: Path) -> None:

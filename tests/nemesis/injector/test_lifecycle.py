@@ -299,6 +299,7 @@ def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
     assert supported["faketime"] == ""
     assert supported["tbf"] == ""
     assert supported["dup"] == ""
+    assert supported["delay-line"] == ""
     assert "netem" in supported["netem"], "this kernel has none, and it says so"
     assert one.table("n1") == ""
 

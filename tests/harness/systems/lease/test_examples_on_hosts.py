@@ -92,6 +92,12 @@ def test_a_corrected_candidate_is_not_accused(example: str, seed: int, tmp_path:
     assert {"pause", "kill"} <= {op.f for op in faults(latest_run(tmp_path), "ok")}
 
 
+def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so(tmp_path: Path) -> None:
+    verdict = judge(tmp_path, "kubernetes-corrected.toml", "--schedule", EXAMPLES / "schedules/slow-store.toml")
+    assert verdict.violations == []
+    assert "the store was too slow to answer n" in (latest_run(tmp_path) / "report.html").read_text()
+
+
 def test_patroni_is_not_accused_under_partitions(seed: int, tmp_path: Path) -> None:
     verdict = judge(tmp_path, "patroni.toml", "--seed", seed, "--kinds", "partition", "--time-limit", 300)
     assert_not_accused(verdict, seed)

@@ -1,0 +1,78 @@
+"""A latency for the whole run, as between regions: `latency_s` and `jitter_s` under `[nemesis]`.
+
+The model.  Every packet between two hosts is late, from before the first server starts until the last has stopped.
+Hosts apply it as a `delay` of every link.  But it is no fault of the history: it is the network in which the system has
+to keep its promises.  The rules:
+
+1.  It excuses nothing.  Each bound that the system states grows as it would by a small fault of this size.
+2.  It must leave the system's failure detector room, or no election could be expected to end.
+
+Example: with 50 ms of latency and 10 ms of jitter, a bound of 9 s becomes 10.2 s.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+from onethrone.checker.fault_sizes import TRIPS
+from onethrone.harness.common.toml import Problem
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.systems.interface import Profile
+from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
+from onethrone.nemesis.kinds.delay import Delay
+from onethrone.nemesis.targets import ClusterView
+
+KIND = Delay.name
+FAULT_ID = "_latency_of_the_run"
+SHARE_MAX = 0.25
+"""The greatest latency, with its jitter, as a share of the time of failure detection: a round trip takes half of it."""
+
+
+def as_fault(plan: NemesisPlan, hosts: Sequence[str]) -> ResolvedFault | None:
+    """What the hosts have to do; None if the plan has no latency."""
+    if not plan.latency_s:
+        return None
+    return resolve(Fault(FAULT_ID, KIND, 0.0, shape="shatter", params=_params(plan)), ClusterView(tuple(hosts)), 0)
+
+
+def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
+    """Why a run of this system cannot have the plan's latency."""
+    if (plan.jitter_s or 0) > (plan.latency_s or 0):
+        yield Problem("nemesis", "jitter_s", "it needs a latency that is at least as long")
+    if plan.latency_s and plan.never:
+        yield Problem("nemesis", "latency_s", "it needs rules on every host, so no host can be in `never`")
+    detection_s = min(profile.timing.silence_s, profile.lease_time_s / 4 or profile.timing.silence_s)
+    if _longest_s(plan) > SHARE_MAX * detection_s:
+        yield Problem(
+            "nemesis",
+            "latency_s",
+            f"with its jitter, it can be at most {SHARE_MAX * detection_s * 1000:g} ms, because {profile.name} may "
+            f"give up on a peer after {detection_s:g} s; raise the system's timeouts, or use the fault `delay`",
+        )
+
+
+def with_latency(run: dict[str, Any], plan: NemesisPlan, own_bounds: Collection[str]) -> dict[str, Any]:
+    """The value of the op `run`, with the latency and the bounds that it leaves.  `own_bounds` stay as they are."""
+    if not plan.latency_s:
+        return run
+    added_s = TRIPS * _longest_s(plan)
+
+    def grown(bounds: dict[str, Any], *names: str) -> dict[str, Any]:
+        return bounds | {name: round(bounds[name] + added_s, 9) for name in names if name not in own_bounds}
+
+    run = run | {"latency": _params(plan), "bounds": grown(run["bounds"], "convergence_s", "stepping_down_s", "boot_s")}
+    if "lease" in run and not run["lease"].get("takeover_stated"):
+        run["lease"] = grown(run["lease"], "takeover_s")
+    formulas = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
+    stated = [name for name, bound in formulas.items() if bound not in own_bounds and name not in run["unjudged"]]
+    run["why"] = run["why"] | {name: f"{run['why'][name]}, plus {added_s:g} s for the latency" for name in stated}
+    return grown(run, "client_timeout_s") if "client_timeout_s" in run else run
+
+
+def _longest_s(plan: NemesisPlan) -> float:
+    return (plan.latency_s or 0.0) + (plan.jitter_s or 0.0)
+
+
+def _params(plan: NemesisPlan) -> dict[str, float]:
+    return {"delay_ms": round((plan.latency_s or 0) * 1000, 3), "jitter_ms": round((plan.jitter_s or 0) * 1000, 3)}
