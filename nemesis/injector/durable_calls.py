@@ -41,8 +41,8 @@ def observe(writes: UnsyncedWrites, call: Call) -> None:
 
 def _observe(writes: UnsyncedWrites, call: Call) -> None:
     name, args = call.name, call.args
-    if name in ("open", "rename"):
-        name, args = name + "at", (_AT_FDCWD, args[0], *((_AT_FDCWD,) if name == "rename" else ()), *args[1:])
+    if name in UNMODELED:
+        raise Refused("it uses %s" % UNMODELED[name])
     if name in ("fsync", "fdatasync") or (name == "sync_file_range" and args[3] & _RANGE_WRITE):
         writes.sync(_descriptor(call, args[0]))
     elif name in ("sync", "syncfs"):
@@ -51,20 +51,22 @@ def _observe(writes: UnsyncedWrites, call: Call) -> None:
         _sync_mapped(writes, call, args[0], args[0] + args[1])
     elif name == "pwritev2":
         writes.write_synchronously(_descriptor(call, args[0]))
-    elif name in ("openat", "openat2"):
-        flags = args[2] if name == "openat" else int.from_bytes(_read(call, args[2], 8), "little")
-        if flags & _SYNCHRONOUS:
-            _open(writes, _path(call, args[0], args[1]), flags)
-    elif name in ("renameat", "renameat2"):
-        writes.rename(_path(call, args[0], args[1]), _path(call, args[2], args[3]))
-    elif name in ("link", "linkat"):
+    elif name.startswith("open"):
+        _open(writes, call)
+    elif name.startswith("rename"):
+        places = (_AT_FDCWD, args[0], _AT_FDCWD, args[1]) if name == "rename" else args
+        writes.rename(_path(call, places[0], places[1]), _path(call, places[2], places[3]))
+    elif name.startswith("link"):
         writes.find_opened()
-    elif name in UNMODELED:
-        raise Refused("it uses %s" % UNMODELED[name])
 
 
-def _open(writes: UnsyncedWrites, path: str, flags: int) -> None:
+def _open(writes: UnsyncedWrites, call: Call) -> None:
     """The file may not exist before the thread is gone, so we need a path that does not lead through the thread."""
+    start, address, how = (_AT_FDCWD, *call.args[:2]) if call.name == "open" else call.args[:3]
+    flags = int.from_bytes(_read(call, how, 8), "little") if call.name == "openat2" else how
+    if not flags & _SYNCHRONOUS:
+        return
+    path = _path(call, start, address)
     if flags & os.O_TMPFILE == os.O_TMPFILE or "/root/proc/" in path or "/root/dev/fd/" in path:
         raise Refused("it writes synchronously to a file without a name")
     folder = os.path.dirname(path)
@@ -96,7 +98,9 @@ def _descriptor(call: Call, number: int) -> str:
 def _path(call: Call, folder: int, address: int) -> str:
     """The path at this address of the caller's memory.  `folder` is the descriptor from which a relative one starts."""
     path = os.fsdecode(_read(call, address, _PATH_MAX).partition(b"\0")[0])
-    return "/proc/%d/root%s" % (call.pid, path) if os.path.isabs(path) else os.path.join(_descriptor(call, folder), path)
+    return (
+        "/proc/%d/root%s" % (call.pid, path) if os.path.isabs(path) else os.path.join(_descriptor(call, folder), path)
+    )
 
 
 def _read(call: Call, address: int, length: int) -> bytes:

@@ -35,7 +35,7 @@ class DataFault(OnServers):
     backends = (DATA_DIR,)
     effect = "down"
     conflicts = {
-        "power-cut": "a host that loses its power also loses the copy of its server's good data",
+        "power-cut": "a power cut would take the changed data, or the copy of the good data",
         **dict.fromkeys(
             ("disk-full", "disk-slow", "disk-failing", "disk-lying"), "data can be changed only on a disk that works"
         ),

@@ -116,10 +116,11 @@ def writes_in_window(writer: subprocess.Popen[str]) -> int:
 
 
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_the_supervisor_costs_few_writes_while_no_fault_is_active(lab: Lab, system: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["disk-slow", "power-cut"])
+def test_the_supervisor_costs_few_writes_without_a_fault(lab: Lab, system: str, kind: str, tmp_path: Path) -> None:
     with ExitStack() as stack:
         writers = []
-        for hosts, kinds in (("n1,n2,n3", ["kill"]), ("n4,n5,n6", ["disk-slow"])):
+        for hosts, kinds in (("n1,n2,n3", ["kill"]), ("n4,n5,n6", [kind])):
             cluster = stack.enter_context(cluster_on(lab, hosts, system, tmp_path, kinds=kinds, workload=None))
             writers.append(stack.enter_context(start_writer(lab, cluster.leader(), system)))
         windows = [list(map(writes_in_window, writers)) for _ in range(2 * WINDOWS)][WINDOWS // 3 :]  # a JVM warms up
@@ -127,7 +128,7 @@ def test_the_supervisor_costs_few_writes_while_no_fault_is_active(lab: Lab, syst
     low, ratio, high = (round(quartile, 3) for quartile in statistics.quantiles(ratios))
     plain_per_s = statistics.median(plain for plain, _ in windows) / WINDOW_S
     figures = {"plain_per_s": plain_per_s, "ratio": ratio, "quartiles": [low, high], "load": os.getloadavg()[0]}
-    print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, **figures}))
+    print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, "kind": kind, **figures}))
     assert ratio >= 0.8
 
 

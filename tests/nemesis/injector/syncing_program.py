@@ -2,7 +2,7 @@
 
     python3 syncing_program.py WAY
 
-It writes to its working directory, and then prints "done".  WAYS has, for each way, the files that a power cut must leave.
+It writes to its working directory, and prints "done".  WAYS has, for each way, the files that a power cut must leave.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import os
 import signal
 import struct
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -198,6 +199,7 @@ def files_in(folder: Path) -> Files:
 
 
 if __name__ == "__main__":
+    time.sleep(0.02)  # the times of files are coarse, and must be after the start
     WAYS[sys.argv[1]][0]()
     print("done", flush=True)
     signal.pause()

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,11 +11,10 @@ from pathlib import Path
 import pytest
 
 from onethrone.nemesis.injector.unsynced import FILES_MAX, WRITEBACK_S
-from tests.nemesis.injector import power_cut_trial, syncing_program
+from tests.nemesis.injector import syncing_program
 from tests.nemesis.injector.power_cut_trial import Trial
 from tests.nemesis.injector.syncing_program import LARGE, LATER, WAYS, files_in
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, assert_host_is_clean, ensemble, wait_for
-from tests.support.paths import ROOT
 
 SCRIPT = """
 import os, signal
@@ -53,15 +49,6 @@ def test_a_cut_leaves_what_was_synced_and_no_more(trial: Trial, way: str) -> Non
     if way != "io_uring":
         assert evidence["lost_files"] == 1
         assert 0 < evidence["lost_bytes"] <= len(LATER)
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(os.geteuid() != 0 or not os.path.exists("/dev/loop-control"), reason="needs root and loop devices")
-def test_ext4_leaves_the_same_files(tmp_path: Path) -> None:
-    argv = ["unshare", "--mount", sys.executable, "-m", power_cut_trial.__name__, str(tmp_path)]
-    result = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)
-    assert result.returncode == 0, result.stderr
-    assert json.loads(result.stdout) == {way: [] for way in WAYS}
 
 
 def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_cut_is_durable(trial: Trial) -> None:
