@@ -40,7 +40,7 @@ import importlib
 import pkgutil
 import random
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from types import ModuleType
 from typing import Any
 
@@ -135,9 +135,18 @@ def kind_noun(name: str) -> str:
 
 def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
     """What a fault changed, from its evidence by host: "n2: 3 files deleted".  Empty if its name says it all."""
+    return _by_host(evidence, KINDS[kind].describe_evidence) if kind in KINDS else ""
+
+
+def describe_measurements(kind: str, evidence: Mapping[str, Any]) -> str:
+    """What the hosts measured while a fault held, from the evidence of its end.  Empty if they measured nothing."""
+    return _by_host(evidence, KINDS[kind].describe_measurement) if kind in KINDS else ""
+
+
+def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str:
     try:
-        changes = {host: KINDS[kind].describe_evidence(own) for host, own in evidence.items()}
-    except (KeyError, TypeError, ValueError):  # a history may hold anything
+        changes = {host: describe(own) for host, own in evidence.items()}
+    except (AttributeError, KeyError, TypeError, ValueError):  # a history may hold anything
         return ""
     return "; ".join(f"{host}: {text}" if len(changes) > 1 else text for host, text in changes.items() if text)
 
@@ -152,15 +161,15 @@ def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
     return [name for name, kind in KINDS.items() if kind.drawn & where]
 
 
-def conflicts(names: Collection[str]) -> list[str]:
-    """Why faults of these kinds cannot be in one run on hosts; empty if they can."""
-    return [
-        f"{kind} and {other} cannot be in one run: {reason}"
-        for kind in names
-        if kind in KINDS
-        for other, reason in KINDS[kind].conflicts.items()
-        if other in names
-    ]
+def conflicts(names: Collection[str], hosts: Collection[Mapping[str, str]] = ()) -> list[str]:
+    """Why faults of these kinds cannot be in one run, on hosts with these capabilities; empty if they can."""
+    lines = []
+    for kind in (KINDS[name] for name in names if name in KINDS):
+        used = filter(None, map(kind.backend_on, hosts))
+        reasons = dict(pair for backend in used for pair in backend.conflicts) | dict(kind.conflicts)
+        others = (other for other in reasons if other in names)
+        lines += [f"{kind.name} and {other} cannot be in one run: {reasons[other]}" for other in others]
+    return lines
 
 
 class ResolvedFault(msgspec.Struct, frozen=True):
@@ -225,7 +234,7 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         """The requests that undo the fault, addressed like those that started it."""
         undo: Request = {"do": "undo", "fault": self.fault.id}
         return {
-            host: undo | ({"by": request["by"]} if "by" in request else {})
+            host: undo | {key: request[key] for key in ("by", "backends") if "by" in request and key in request}
             for host, request in self.requests(addresses).items()
         }
 
@@ -341,7 +350,8 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
-        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, view.candidates))
+        stores = [server for server in view.servers if server not in view.candidates]
+        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, stores, view.candidates))
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1

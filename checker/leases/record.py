@@ -62,7 +62,7 @@ class Period:
 
 @dataclass(slots=True)
 class SizedFault:
-    """A fault of the clocks or CPUs of these hosts, from its first op to its end.  Times are ns of the run."""
+    """A fault of the clocks, disks or CPUs of these hosts, from its first op to its end, in ns of the run."""
 
     hosts: list[str]
     size: Size | None
@@ -91,8 +91,9 @@ class LeaseRecord:
         self.ops: list[Op] = []
         """The candidates' `act`, `lead`, `want`, `started` and `stopped`, sorted."""
         self.periods: list[Period] = []
-        self.sized_faults: dict[str, list[SizedFault]] = {"clock": [], "cpu": []}
-        """By their effect.  The small ones too."""
+        self.clock_faults: list[SizedFault] = []
+        self.stall_faults: list[SizedFault] = []
+        """Those of disks and CPUs.  Both lists have the small ones too."""
         self.actors: set[str] = set()
         """The hosts that acted before the phase `end`."""
         self.ended: int | None = None
@@ -118,7 +119,8 @@ class LeaseRecord:
         self._backoff_until = dict.fromkeys(self.candidates, -FOREVER)
         self._drops_of = {host: self._drops_that_concern(host) for host in self.candidates}
         self._fault_state = (0, 0, 0, 0)
-        self._open: dict[tuple[str, str], SizedFault] = {}
+        self._sized: dict[tuple[str, str], SizedFault] = {}
+        """Those that have not ended, by id and kind of effect."""
         self._losing: set[str] = set()
         """The faults that may lose synced data now."""
         self._exited: set[str] = set()
@@ -205,25 +207,22 @@ class LeaseRecord:
         self.first_step = min(self.first_step, op.time)
         if self.ended is None:
             self.last_step = op.time
-        if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
+        ends = (op.type, step.step) in (("ok", "stop"), ("fail", "start"))
+        if ends:
             self._losing.discard(step.fault)
         elif step.forgets:
             self._losing.add(step.fault)
-        for effect in self.sized_faults:
-            self._note_sized_fault(op, step, effect)
+        for kind, faults in (("clock", self.clock_faults), ("disk", self.stall_faults), ("cpu", self.stall_faults)):
+            key, hit = (step.fault, kind), self.cluster.effects.of_kind(kind, step.effects_after)
+            if ends and key in self._sized:
+                self._sized.pop(key).until = op.time
+            elif hit and step.step == "start" and not ends and key not in self._sized:
+                self._sized[key] = SizedFault(self.cluster.effects.hosts_in(hit), step.size, op.time)
+                faults.append(self._sized[key])
         if (op.type, step.step) == ("ok", "start") and step.has_evidence:
             self._verified_at.setdefault(step.fault, op.time)
         elif step.step == "stop" and step.fault in self._verified_at:
             self._longest_fault_ns = max(self._longest_fault_ns, op.time - self._verified_at.pop(step.fault))
-
-    def _note_sized_fault(self, op: Op, step: FaultOp, effect: str) -> None:
-        key, hosts = (effect, step.fault), self.cluster.effects.of_kind(effect, step.effects_after)
-        if (op.type, step.step) in (("ok", "stop"), ("fail", "start")):
-            if key in self._open:
-                self._open.pop(key).until = op.time
-        elif hosts and step.step == "start" and key not in self._open:
-            self._open[key] = SizedFault(self.cluster.effects.hosts_in(hosts), step.size, op.time)
-            self.sized_faults[effect].append(self._open[key])
 
     def _note_effects(self, time: int) -> None:
         cluster, switches = self.cluster, self._switches

@@ -19,7 +19,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
+from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import releases
@@ -48,6 +49,7 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
+from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -119,6 +121,7 @@ class Deployment:
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
+        self._latency = latency.as_fault(plan.nemesis, list(cluster.remotes))
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self._servers.items() if server.status},
@@ -207,10 +210,28 @@ class Deployment:
                 paths = {host: f"{self._directory}/{self._servers[host].data_dir}" for host in hosts}
                 self._request_all({host: Request(do=backend.prepare, path=paths[host]) for host in hosts}, deadline_s)
 
+    def start_latency(self, deadline_s: float, hosts: Collection[str] = ()) -> None:
+        """Put the plan's latency in force on these hosts, or on all.  Raises HostError."""
+        if self._latency is not None:
+            requests = self._latency.requests(self._cluster.addresses)
+            self._request_all({host: self._completed(host, requests[host]) for host in hosts or requests}, deadline_s)
+
+    def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
+        """End the plan's latency, and return what each host has measured.  The shutdown retries where this fails."""
+        if self._latency is None:
+            return {}
+        answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
+        return {host: answer.verified for host, answer in answers.items() if answer.ok}
+
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
         """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
         if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
             self._request_all(requests, deadline_s)
+
+    def sync_data(self, deadline_s: float) -> None:
+        """Let all that the servers have written so far count as synced in a power cut.  Raises HostError."""
+        if hosts := self._cluster.hosts_with(SNAPSHOTS):
+            self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
         """Put all files on the hosts, and start the servers at once.  Candidates wait.  Raises HostError."""
@@ -246,7 +267,7 @@ class Deployment:
     def _upload_files(self, host: str) -> None:
         release = self._release_on[host]
         files = release.system.server(host).read_files()
-        self._installed[host] = [*files, *self._servers[host].logs]
+        self._installed[host] = [*files, *self._servers[host].logs, *self._servers[host].own_logs]
         for path, content in files.items():
             self._put(host, content, f"{self._directory}/{path}")
         if host in release.programs:
@@ -319,6 +340,9 @@ class Deployment:
             "clock_backend": command.clock_backend,
             "supervisor": command.takes_wrappers,
         }
+        snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
+        if snapshots or host in self._cluster.hosts_with(SECCOMP):
+            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
         if spec.state_files:
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
             server["watch"] = spec.state_files.parse_changed is not None
@@ -363,10 +387,10 @@ class Deployment:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        if any(request.get("by") == POWER_COMMAND for request in requests.values()):
+        requests = {host: self._completed(host, request) for host, request in requests.items()}
+        if any(_is_for_power_command(request) for request in requests.values()):
             return self._power_faults.send_all(requests)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
-        requests = {host: self._completed(host, request) for host, request in requests.items()}
         requests = {host: self._probations.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
@@ -379,7 +403,7 @@ class Deployment:
         """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
         for name in request.get("backends", ()):
             if host in self._cluster.hosts_with(BACKENDS[name]):
-                request = {**request, "backend": name}
+                request = {**request, "backend": name, "do": BACKENDS[name].do or request["do"]}
                 break
         if request["do"] == "upgrade":
             release = self._releases[request["version"]]
@@ -427,6 +451,7 @@ class Deployment:
         for release in list(self._releases.values())[1:]:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
+        self.start_latency(reboots.DEADLINE_S, [host])
         self._injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
@@ -524,6 +549,10 @@ class Deployment:
 
         failures = self._on_each_host(fetch, raises=False)
         return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+
+
+def _is_for_power_command(request: Request) -> bool:
+    return request.get("by") == POWER_COMMAND and request.get("backend") != SNAPSHOTS.name
 
 
 def _find_errors(

@@ -18,8 +18,10 @@ Example: `PauseAction` stops the server in `apply` and resumes it in `undo`.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import signal
 import socket
 import subprocess
 import tempfile
@@ -30,10 +32,12 @@ from typing import Any, Callable, ClassVar
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped_disk import MOUNT_S, TICK_MS, MappedDisk
+from onethrone.nemesis.injector.mapped_disk import DELAY_MAX_MS, MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.syncs import Syncs, untrapped_ways
 from onethrone.nemesis.injector.throttle import Throttle
 from onethrone.nemesis.injector.volume import Volume
 
@@ -55,8 +59,12 @@ RELEASE_S = 8.0
 """Maximum seconds from the start of an upgraded server until one of its processes runs the new release."""
 IMPORTS_S = 1.0
 """Seconds after which the search path of a Python is evidence enough of that."""
+LINE_CHECK_S = 0.1
+"""Seconds between two checks of whether a delay line still works."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
+EXIT_S = 1.0
+"""Seconds that a server gets to exit after its syncs failed.  Without the wait, it might exit just after the fault."""
 
 Handler = Callable[[dict[str, Any]], Operation]
 
@@ -122,6 +130,8 @@ class NetAction(Action):
     routed    [address]: it is refused if there is no route to one of them
     port      only what goes to or comes from that port
     clients   {"ports", "spared": [address], "user"}: nobody else reaches these ports
+    backend   "delay-line": a line does to all links what the first one says (`nemesis.injector.delay_line`).  With
+              `clients`, it does what their "link" says, and nobody is cut off.  With `only_data`, TCP itself is spared
     """
 
     do = "net"
@@ -129,6 +139,7 @@ class NetAction(Action):
     def __init__(self, host: Host) -> None:
         super().__init__(host)
         self._toggles: dict[str, list[int]] = {}
+        self._lines: dict[str, Line] = {}
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, port = request["fault"], net.check_port(request["port"]) if "port" in request else 0
@@ -141,8 +152,14 @@ class NetAction(Action):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
         packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
-        fault = net.NetFault(self._with_queues(fault_id, links), port=port, clients=clients)
+        fault = net.NetFault(links, port=port, clients=clients)
+        if request.get("backend") == BACKEND:
+            fault = fault._replace(line=self._start_line(request, fault))
+        else:
+            fault = fault._replace(links=self._with_queues(fault_id, links))
         verified = set_net(self.host, fault_id, fault)
+        if "backend" in request:
+            verified["backend"] = request["backend"]
         net.abort_refused(links, self.host.rules.control, port)
         if clients:
             verified["ports"] = clients.ports
@@ -152,6 +169,33 @@ class NetAction(Action):
             self._toggles[fault_id] = [time.monotonic_ns()]
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
         return verified
+
+    def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> Line:
+        link = request["clients"].get("link", {}) if fault.clients else next(iter(fault.links.values()))
+        impairment = Impairment.of(link, bool(request.get("only_data")))
+        peers = [*fault.links, *(fault.clients.spared_addresses if fault.clients else ())]
+        devices = {*map(packet_queues.device_to, peers), LOOPBACK} - ({""} if fault.clients else {"", LOOPBACK})
+        if not devices:
+            raise Refused("there is no route to %s" % ", ".join(peers))
+        line = self._lines[request["fault"]] = Line(free_number([*self._lines.values()]), sorted(devices), impairment)
+        self._watch_line(request["fault"], line)
+        return line
+
+    def _watch_line(self, fault_id: str, line: Line) -> None:
+        """A line's timer.  The rules of a broken line would drop every packet, so they go."""
+        if self._lines.get(fault_id) is not line:
+            return
+        if not line.error:
+            self.host.later(LINE_CHECK_S, lambda: self._watch_line(fault_id, line))
+            return
+        self.host.notify("line-failed", fault=fault_id, error=line.error)
+        with contextlib.suppress(Refused):  # the end of the fault tries again
+            self.host.rules.set(fault_id, None)
+
+    def _stop_line(self, fault_id: str) -> dict[str, Any]:
+        evidence = self._lines[fault_id].stop()
+        del self._lines[fault_id]
+        return evidence
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
         """The links, where each one that needs a queue is replaced by the class of a new queue."""
@@ -187,6 +231,9 @@ class NetAction(Action):
             silent = tcp_retries.long_backoffs(addresses)
             if silent:
                 verified["silent_ms"] = silent
+        if fault_id in self._lines:
+            verified.pop("bytes", None)  # no rule counts a line's packets
+            verified.update(self._stop_line(fault_id))
         if fault_id in self.host.queues.faults:
             self.host.queues.remove(fault_id)
             verified["queues"] = 0
@@ -196,7 +243,7 @@ class NetAction(Action):
         return verified
 
     def faults(self) -> set[str]:
-        return {*self.host.rules.faults, *self.host.queues.faults}
+        return {*self.host.rules.faults, *self.host.queues.faults, *self._lines}
 
     def heal(self) -> Operation:
         yield from ()
@@ -207,6 +254,8 @@ class NetAction(Action):
                 heal()
             except Refused as error:
                 problems.append(str(error))
+        for fault_id in set(self._lines).difference(self.host.rules.faults):
+            self._stop_line(fault_id)
         return _raise_problems(problems)
 
 
@@ -462,6 +511,47 @@ class KillAction(Action):
         return _raise_problems(problems)
 
 
+class PowerCutAction(Action):
+    """The host is cut off, and its server is killed and loses what it has not synced (`nemesis.injector.unsynced`).
+
+    The fault holds the server down, so `KillAction` starts it.
+    """
+
+    do = "power-off"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"sync-data": lambda request: self._supervisor(request).ask("sync-data")}
+
+    def _supervisor(self, request: dict[str, Any]) -> Syncs:
+        server = self.host.server(request)
+        if server.syncs is None or not server.syncs.has_snapshots:
+            raise Refused("%s was not started with snapshots of its syncs (server: syncs)" % server.name)
+        return server.syncs
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        fault_id, server, supervisor = request["fault"], self.host.server(request), self._supervisor(request)
+        server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
+        server.family.signal(signal.SIGSTOP)
+        verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))
+        server.down.add(fault_id)
+        server.paused.discard(fault_id)
+        try:
+            verified.update((yield from server.kill("kill")))
+            self.host.update_watchdog()
+            server.data_changed = True
+            loss = yield from supervisor.ask("lose")
+            if "error" in loss:
+                raise Refused(loss["error"])
+        except (Refused, OSError) as error:
+            raise Indeterminate("%s; the server was killed for it" % error) from None
+        server.report_disk()
+        return {**verified, "backend": "snapshots", **loss}
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        yield from ()
+        return {}
+
+
 class UpgradeAction(Action):
     """The server is stopped, and another release takes its place (`nemesis.injector.releases`).
 
@@ -616,24 +706,24 @@ class DiskFaultAction(Action):
         return {"disk": self.host.disk.location.name}
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        disk, delay_ms = self.host.disk, request.get("delay_ms")
+        disk = self.host.disk
         if disk is None:
             raise Refused("the server's data is on the host's own disk, which is never made slow or broken")
         if disk.lying:
             raise Refused("%s makes the disk lie" % disk.lying)
         if request.get("fails"):
             disk.failing.add(request["fault"])
-        elif isinstance(delay_ms, (int, float)) and delay_ms > 0:
-            disk.delays[request["fault"]] = delay_ms
+        elif _delay_ms(request) > DELAY_MAX_MS:
+            raise Refused("delay_ms: device-mapper delays a write by at most %d ms" % DELAY_MAX_MS)
         else:
-            raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
+            disk.delays[request["fault"]] = request["delay_ms"]
         verified = yield from disk.change(disk.load_tables)
         probe = yield from disk.write()
         if disk.failing and not probe.error:
             raise Refused("a write to the disk of %s succeeded" % disk.path)
         if probe.took_ms < sum(disk.delays.values()) - TICK_MS:
             raise Refused("a write to the disk of %s took only %.0f ms" % (disk.path, probe.took_ms))
-        return {**verified, "write_ms": probe.took_ms, "write_error": probe.error}
+        return {**verified, "backend": "device-mapper", "write_ms": probe.took_ms, "write_error": probe.error}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         disk = self.host.disk
@@ -659,6 +749,45 @@ class DiskFaultAction(Action):
             self.host.disk.delays.clear()
             self.host.disk.failing.clear()
             yield from self.host.disk.change(self.host.disk.load_tables)
+        return {}
+
+
+class SyncAction(Action):
+    """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.sync_supervisor`)."""
+
+    do = "syncs"
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        server = self.host.server(request)
+        if server.syncs is None:
+            raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
+        change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
+        self.held[request["fault"]] = (server, "fails" in change)
+        return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        if fault_id not in self.held:
+            return {}
+        server, fails = self.held[fault_id]
+        verified = yield from self._end(fault_id)
+        if ways := untrapped_ways(server.pids()):
+            verified["untrapped"] = ways
+        until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if fails and verified.get("syncs") else 0)
+        while server.proc is not None and time.monotonic() < until:
+            yield 0.01
+        if not any(fails for _, fails in self.held.values()):
+            verified.update((yield from restart_exited(self.host)))
+        return verified
+
+    def _end(self, fault_id: str) -> Operation:
+        supervisor = self.held[fault_id][0].syncs
+        verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
+        self.held.pop(fault_id, None)
+        return verified
+
+    def heal(self) -> Operation:
+        while self.held:
+            yield from self._end(next(iter(self.held)))
         return {}
 
 
@@ -724,6 +853,13 @@ def _absolute_path(request: dict[str, Any]) -> str:
     if not isinstance(path, str) or not os.path.isabs(path):
         raise Refused("path: %r is not an absolute path" % (path,))
     return path
+
+
+def _delay_ms(request: dict[str, Any]) -> float:
+    delay_ms = request.get("delay_ms")
+    if not isinstance(delay_ms, (int, float)) or not 0 < delay_ms < 2**31:
+        raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
+    return delay_ms
 
 
 def _raise_problems(problems: list[str]) -> dict[str, Any]:

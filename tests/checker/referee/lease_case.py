@@ -226,14 +226,14 @@ class LeaseCase(Case):
 
     @cached_property
     def clock_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
-        return self.faults_with("clock")
+        return self.faults_of("clock")
 
     @cached_property
-    def cpu_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
-        return self.faults_with("cpu")
+    def stall_faults(self) -> list[tuple[set[str], Value | None, Interval]]:
+        return self.faults_of("disk") + self.faults_of("cpu")
 
-    def faults_with(self, kind: str) -> list[tuple[set[str], Value | None, Interval]]:
-        """The hosts, the size and the time of each fault with this effect."""
+    def faults_of(self, kind: str) -> list[tuple[set[str], Value | None, Interval]]:
+        """The hosts, the size and the time of each."""
         faults: list[tuple[set[str], Value | None, Interval]] = []
         active: dict[str, int] = {}
         for op in self.steps:
@@ -282,7 +282,7 @@ class Stall:
     time: Interval
     length: float
     period: Period | None = None
-    """None for a `paused` or a `cpu`."""
+    """None for a `paused`, a slow disk and a throttled CPU."""
 
 
 class Suspect:
@@ -293,9 +293,9 @@ class Suspect:
         self.stalls = [Stall(p.host, p.may_have_lost, p.delay, p) for p in case.periods if p.host in hosts]
         for host in hosts:
             self.stalls += [Stall(host, t, t[1] - t[0]) for t in case.possible(("paused", host).__eq__)]
-        for throttled, size, t in case.cpu_faults:
-            delay = FOREVER if size is None else round(size.get("delay_s", 0) * 1e9)
-            self.stalls += [Stall(host, t, min(delay, t[1] - t[0])) for host in hosts if host in throttled]
+            for hit, size, (begin, end) in case.stall_faults:
+                if host in hit and (delay_s := (size or {}).get("delay_s")):
+                    self.stalls.append(Stall(host, (begin, end), min(round(delay_s * 1e9), end - begin)))
         self.long = [stall for stall in self.stalls if 2 * stall.length >= case.lease]
         short = [s for s in self.stalls if s not in self.long and touch(s.time, (since - case.lease, until))]
         greatest = max(sum(stall.length for stall in short if stall.host == host) for host in hosts)
