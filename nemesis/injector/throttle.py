@@ -19,7 +19,7 @@ import signal
 import time
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import linux, syncs
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.processes import Operation, ServerProcess
@@ -124,3 +124,6 @@ class Throttle:
 def _send(number: int, processes: list[linux.Identity]) -> None:
     for process in processes:
         linux.send(process, number)
+        with contextlib.suppress(ProcessLookupError):
+            if number == signal.SIGSTOP and linux.read_process(process.pid).state == "D":  # such as in a held sync
+                syncs.stop_beside([process.pid], [process.pid])

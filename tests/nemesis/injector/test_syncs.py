@@ -127,6 +127,12 @@ def test_a_hang_outlasts_a_pause_and_ends_with_its_fault(one: Ensemble, server: 
 
 
 @pytest.mark.lab
+def test_a_throttle_stops_the_threads_beside_a_sync_that_hangs(one: Ensemble, server: Server) -> None:
+    server.hang()
+    assert one.ask("n1", "throttle", fault="t1", percent=1, period_ms=60_000)["states"] == ["D", "T"]
+
+
+@pytest.mark.lab
 def test_a_server_can_be_killed_in_a_hang_and_starts_into_it_again(one: Ensemble, server: Server) -> None:
     server.hang()
     assert one.ask("n1", "kill", fault="k1", how="kill")["gone"]
