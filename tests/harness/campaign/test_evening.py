@@ -45,8 +45,9 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_each_s"]) == ("", 0, 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
+    for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
+    assert "without clock: " in command(capsys, "campaign", "--system", "mongodb", "--for", "1h", "--dry-run")[1]
     _, rare, _ = command(capsys, "campaign", "--system", "etcd", "--kinds", "kill,freeze", "--for", "10m", "--dry-run")
     assert ("and many cannot" in out, "and many cannot: freeze" in rare) == (False, True)
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
@@ -68,14 +69,14 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     first_screen = (night / "report.html").read_text().partition("</header>")[0]
     files = [(night / name).read_text() for name in ("junit.xml", "summary.json")]
     for output in (out, first_screen, markdown(read_results(night)), *files):
-        assert "Could not be tested: the faults delay, reorder, corrupt and clock; the promises votes" in output
+        assert "Could not be tested: the faults delay, reorder and corrupt; the promises votes" in output
 
 
 @pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
 def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
-    _, out, _ = command(capsys, "run", "--system", "etcd", "--hosts", "lab:3", "--dry-run", *kinds)
+    _, out, _ = command(capsys, "run", "--system", "mongodb", "--hosts", "lab:3", "--dry-run", *kinds)
     assert ("The run cannot test the fault clock: " in out) is is_named
-    assert "The run cannot test the promises votes, stored" in out
+    assert "The run cannot test the promises " in out
 
 
 def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Capture) -> None:

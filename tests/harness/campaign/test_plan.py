@@ -210,7 +210,7 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
     assert [target.name for target in plan.targets] == ["etcd", "etcd-2", "pysyncobj-0.3.14"]
     assert (plan.simulator.processes, plan.targets[0].on) == (0, ("hosts",))
-    assert plan.targets[0].fault_sets == ("all", "crashes", "network", "time")
+    assert plan.targets[0].fault_sets == (), "it gets them all"
     assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 60
     assert load(write(tmp_path, plan.to_toml())) == plan
 
