@@ -268,6 +268,11 @@ class Timeline:
         return self._stated_version or "/".join(sorted(logged))
 
     @property
+    def store_version(self) -> str:
+        """With a lease, the release that the store's servers name; empty if they name none, or several."""
+        return next(iter(self._logged_versions)) if self.lease and len(self._logged_versions) == 1 else ""
+
+    @property
     def election(self) -> ElectionKind:
         """How the run's leader is chosen."""
         return self.run.election if self.run else AMONG_SERVERS

@@ -35,7 +35,7 @@ class Finding(NamedTuple):
     """A bug that Onethrone has found in another project."""
 
     system: str
-    """The system under test; with a lease, the candidates' library."""
+    """The system under test; with a lease, the candidates' library, or their store."""
     title: str
     """Its heading in docs/findings.md."""
     shows: Callable[[Verdict, Timeline], bool]
@@ -84,9 +84,10 @@ def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
 
 
 def _libraries(timeline: Timeline) -> dict[str, str]:
-    """The candidates' libraries and their releases.  PyPI makes no difference between `-`, `_` and `.` in a name."""
+    """The candidates' libraries and store, with their releases.  To PyPI, `-`, `_` and `.` in a name are the same."""
     libraries = timeline.run.libraries if timeline.run else {}
-    return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()}
+    store = {timeline.lease.store: timeline.store_version} if timeline.lease else {}
+    return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
 
 
 def _numbers(version: str) -> tuple[int, ...]:
@@ -195,6 +196,24 @@ def _acts_after_pause(verdict: Verdict, timeline: Timeline) -> bool:
     )
 
 
+def _loses_lease_after_hang(verdict: Verdict, timeline: Timeline) -> bool:
+    """A candidate acted all through a long fault of the store's disk, then reported an error and stopped.
+
+    Nothing else may have hit anybody meanwhile.
+    """
+    faults = [fault for fault in timeline.faults.values() if fault.happened]
+    lease_ns = timeline.lease.duration_ns if timeline.lease else 0
+    return bool(verdict.reported_errors) and any(
+        leadership.since <= fault.since
+        and -SLACK_NS <= leadership.until - timeline.until(fault) <= lease_ns
+        and leadership.until < timeline.shutdown - SLACK_NS
+        and sum(f.since <= leadership.until + SLACK_NS and timeline.until(f) >= fault.since for f in faults) == 1
+        for fault in faults
+        if set(fault.affected("disk")) & set(timeline.voters) and timeline.until(fault) - fault.since > lease_ns
+        for leadership in timeline.lease_leaderships.all
+    )
+
+
 def _expired_waiter_wins(verdict: Verdict, timeline: Timeline) -> bool:
     """Two leaderships share a token, and one of them had been cut off while it waited."""
     return any(
@@ -270,6 +289,14 @@ FINDINGS = (
         _acts_after_pause,
         store="etcd",
         unless="your candidate ignores the result of the lock's heartbeat",
+    ),
+    Finding(
+        "etcd",
+        "An etcd leader whose sync hangs revokes every lease",
+        _loses_lease_after_hang,
+        ("3.4.31", "3.5.13"),
+        "https://github.com/etcd-io/etcd/issues/15247",
+        store="etcd",
     ),
 )
 """For each system, the worst first."""

@@ -21,7 +21,7 @@ class DiskSlow(OnServers):
         "once, so a delay that is longer than the fault is a hang."
     )
     backends = (SECCOMP, DEVICE_MAPPER)
-    params = {"delay_ms": Param("how much longer", 1, 3_600_000)}
+    params = {"delay_ms": Param("how much longer", 1, 600_000)}
     effect = "disk"
     others = (
         FaultTemplate(name, "leader", variant="slow"),

@@ -64,6 +64,11 @@ def same_token(verdict: Verdict) -> bool:
     return any(violation.code == "token-reused" for violation in verdict.violations)
 
 
+def revoked_lease(verdict: Verdict) -> bool:
+    """A candidate's lease was gone before the time that etcd had promised."""
+    return any("my lease is gone" in error.signature for error in verdict.reported_errors)
+
+
 FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "p4394": p4394,
     "backoff": backoff,
@@ -78,6 +83,7 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "etcdctl-waiter": same_token,
     "kubernetes-asyncio": overlap,
     "tooz-expired": overlap,
+    "etcd-hung-sync": revoked_lease,
 }
 
 

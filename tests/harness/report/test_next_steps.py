@@ -61,6 +61,7 @@ def commands_of(folder: Path) -> list[str]:
         ("stale-zxid", "stale zxid", ""),
         ("backoff", "after a long partition", ""),
         ("out-of-order", "out of order", "3.9.3"),
+        ("hung-sync", "sync hangs", "3.4.31"),
     ],
 )
 def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in: str, tmp_path: Path) -> None:
@@ -84,6 +85,11 @@ def test_another_bug_with_the_same_damage_is_not_taken_for_it(name: str, edit: t
     folder = run_folder(tmp_path, name, edit)
     assert check(folder).valid is False
     assert finding_of(folder) is None
+
+
+@pytest.mark.parametrize("edit", [("3.4.16", "3.5.16"), ('"effects":[{"disk"', '"effects":[{"paused"')])
+def test_a_lost_lease_is_put_down_only_to_a_hang_of_an_old_etcd(edit: tuple[str, str], tmp_path: Path) -> None:
+    assert finding_of(run_folder(tmp_path, "hung-sync", edit)) is None
 
 
 def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -> None:

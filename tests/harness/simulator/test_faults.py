@@ -115,7 +115,7 @@ def test_servers_whose_disks_are_slow_take_longer_to_begin_an_epoch() -> None:
 def test_a_sync_that_hangs_returns_when_its_fault_ends() -> None:
     ensemble = Ensemble()
     ensemble.settle()
-    hang = Fault("f1", "disk-slow", 1.0, 10.0, "all", params={"delay_ms": 3_600_000})
+    hang = Fault("f1", "disk-slow", 1.0, 10.0, "all", params={"delay_ms": 600_000})
     ensemble.run_faults(hang, Fault("f2", "step-down", 2.0, 0.1, "leader"))
     ensemble.until(lambda: any(ensemble.process(host).busy for host in ensemble.world.hosts))
     ensemble.until(lambda: ensemble.is_over("f1"))

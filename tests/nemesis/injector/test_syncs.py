@@ -17,7 +17,7 @@ from onethrone.nemesis.injector.sync_supervisor import SYNCS
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, assert_host_is_clean, ensemble, wait_for
 
 OUT = f"{DIRECTORY}/out"
-HANG_MS = 3_600_000
+HANG_MS = 600_000
 SUPERVISORS = "pgrep -f 'supervisor of sync[s]' || true"
 
 # At each SIGUSR1, its first thread makes the calls that the file `calls` names, and prints "NAME ERRNO SECONDS".
