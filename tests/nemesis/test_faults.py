@@ -179,6 +179,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "power",
         "host-clock",
         "seccomp",
+        "snapshots",
         "device-mapper",
         "data-dir",
         "data-copy",
