@@ -493,7 +493,7 @@ class OnLinks(Kind):
     shaped = True
     effect = "degraded"
     request = {"do": "net"}
-    backends = (NFT,)
+    backends: ClassVar[tuple[Backend, ...]] = (NFT,)
     at_sender: ClassVar[bool] = False
     """Whether the kernel does it to what a host *sends* (queues, routes), so that the senders have to act."""
     link_state: ClassVar[str] = ""

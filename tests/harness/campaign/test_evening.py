@@ -47,10 +47,18 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "without clock: ", "5 min in all"):
         assert words in out
-    _, rare, _ = command(capsys, "campaign", "--system", "etcd", "--kinds", "kill,freeze", "--for", "10m", "--dry-run")
-    assert ("and many cannot" in out, "and many cannot: freeze" in rare) == (False, True)
+    assert "and many cannot" not in out
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
     assert not list(Path().iterdir())
+
+
+def test_a_dry_run_names_the_kinds_that_many_hosts_cannot_do(
+    capsys: Capture, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    plan = tmp_path_factory.mktemp("plan") / "plan.toml"
+    plan.write_text('[fault_sets]\nall = ["delay", "disk-full"]\n[[targets]]\nsystem = "etcd"\n')
+    _, out, err = command(capsys, "campaign", str(plan), "--hosts", "a,b,c", "--for", "10m", "--dry-run")
+    assert "and many cannot: disk-full\n" in out, err
 
 
 def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(

@@ -73,8 +73,8 @@ def test_an_capability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[
 
 def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> None:
     of_the_system_and_the_plan = {"step-down", "releases", "data-dir", "data-copy", "host-clock"}
-    needs = {kind.needs for kind in KINDS.values() if "by" not in kind.request}
-    assert needs - {"", *of_the_system_and_the_plan} <= reports[FINE].capabilities.keys()
+    needs = {backend.name for kind in KINDS.values() if "by" not in kind.request for backend in kind.backends}
+    assert needs - of_the_system_and_the_plan <= reports[FINE].capabilities.keys()
 
 
 def test_hosts_that_share_this_machines_clock_show_it_themselves(reports: dict[str, HostReport]) -> None:

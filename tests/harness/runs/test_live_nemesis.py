@@ -24,7 +24,7 @@ from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import KINDS, Fault, Request
+from onethrone.nemesis.faults import BACKENDS, Fault, Request
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 120
@@ -36,7 +36,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Bench:
-    """Three hosts, of which n2 leads.  They can do everything but netem."""
+    """Three hosts, of which n2 leads.  They can do everything but delay packets."""
 
     def __init__(self, folder: Path, **nemesis: Any) -> None:
         self.folder = folder
@@ -45,7 +45,7 @@ class Bench:
         self.answer = "converged"
         self.in_force: set[tuple[str, str]] = set()
         plan = plan_of({"hosts": "lab:3", "seed": 1}, contextlib.ExitStack())[0].replace(nemesis=NemesisPlan(**nemesis))
-        able = {kind.needs: "" for kind in KINDS.values()} | {"netem": "no netem here"}
+        able = dict.fromkeys(BACKENDS, "") | dict.fromkeys(("netem", "delay-line"), "no netem here")
         live_faults = LiveFaults(plan, system_of(plan), ensemble_of(plan), dict.fromkeys(HOSTS, able))
         self.recorder, progress = Recorder(folder / "history.jsonl"), Progress(quiet=True)
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), progress)
