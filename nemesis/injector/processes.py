@@ -390,9 +390,7 @@ def check_definition(definition: object) -> dict[str, Any]:
         raise Refused("server: reader: has to be a list of strings")
     if restart_s is not None and not (isinstance(restart_s, (int, float)) and 0 < restart_s <= 3600):
         raise Refused("server: restart_s: %r is not a number above 0, and at most 3600" % (restart_s,))
-    trapped = checked.get("syncs", {"wrap_at": 0})
-    if not isinstance(trapped, dict) or trapped.get("wrap_at") not in range(len(argv) + 1):
-        raise Refused("server: syncs: has to be an object with wrap_at, a place in argv")
+    syncs.check(checked)
     exits.check(checked.get("exits", []))
     if checked.get("clock") not in (None, "monotonic", "wall"):
         raise Refused("server: clock: %r is none of monotonic, wall, null" % (checked["clock"],))

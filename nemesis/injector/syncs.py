@@ -97,6 +97,13 @@ class Syncs:
         self._spares.close()
 
 
+def check(definition: dict[str, Any]) -> None:
+    """Raises Refused if a server's definition has an invalid `syncs`."""
+    trapped = definition.get("syncs", {"wrap_at": 0})
+    if not isinstance(trapped, dict) or trapped.get("wrap_at") not in range(len(definition["argv"]) + 1):
+        raise Refused("server: syncs: has to be an object with wrap_at, a place in argv")
+
+
 def stop_beside(held: Iterable[int], pids: Iterable[int]) -> None:
     """Send SIGSTOP to each thread of those processes in which a thread is `held`.
 

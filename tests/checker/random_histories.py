@@ -192,7 +192,8 @@ def with_sizes(ops: list[Value], rng: random.Random) -> list[Value]:
             drawn = {"size": rng.choice(sizes), "targets": [rng.choice(list(ops[0]["value"]["ensemble"]))], **shape}
             more = fields.setdefault(op["value"]["fault"], drawn)
             if op["value"]["step"] == "stop" and "evidence" in op["value"]:
-                more = more | {"evidence": {"n1": {"syncs" if op["f"] == "disk" else "packets": rng.choice((0, 3, 3, 3))}}}
+                counted = "syncs" if op["f"] == "disk" else "packets"
+                more = more | {"evidence": {"n1": {counted: rng.choice((0, 3, 3, 3))}}}
         sized.append({**op, "value": op["value"] | more} if more else op)
     return sized
 
