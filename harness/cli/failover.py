@@ -16,6 +16,7 @@ from onethrone.harness.cli.options import (
     QUIET,
     RESULTS,
     SAFETY,
+    Duration,
     flags,
     with_system,
 )
@@ -41,6 +42,9 @@ NAME = "failover"
 
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
+TOLERANCE_ROUNDS = 5
+"""The default of --rounds with --tolerance."""
+BUDGET_MIN_S = 60.0
 
 FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
 HOSTS = 3
@@ -60,9 +64,21 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     "--faults",
     metavar="A,B",
     help=f"Hit the leader with these kinds of fault, or shapes of partition. Default: {FAULTS}, or with a lease "
-    f"{LEASE_FAULTS}.",
+    f"{LEASE_FAULTS}. With --tolerance: kill, and every fault that has a size.",
 )
-@click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times. Default: 20.")
+@click.option(
+    "--rounds",
+    type=click.IntRange(1, ROUNDS_MAX),
+    help=f"Repeat each fault this many times. Default: {ROUNDS}, or {TOLERANCE_ROUNDS} with --tolerance.",
+)
+@click.option(
+    "--tolerance",
+    "budget_s",
+    metavar="10m",
+    type=Duration(least_s=BUDGET_MIN_S),
+    help="Also find how long a pause or a round trip, how much loss, and how slow a sync each system takes before its "
+    "leader changes, and before writes stop. Spend at most this long on each system.",
+)
 @flags(
     "ssh_config",
     "ssh",
@@ -84,6 +100,7 @@ def failover(
     folder: Path | None,
     faults: str | None,
     rounds: int | None,
+    budget_s: float | None,
     baseline: Path | None,
     resume: bool,
     results: Path,
@@ -97,6 +114,7 @@ def failover(
     \b
       onethrone failover --hosts lab:3 --system onethrone,zookeeper,etcd
       onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500
+      onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500 --tolerance 10m
       onethrone failover --hosts lab:3 --baseline results/failover/latest
       onethrone failover --store etcd --candidate ./my-operator
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
@@ -117,13 +135,17 @@ def failover(
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
         path = _latest(folder, results)
         plan = load_failover_plan(path, rounds, trust_of(options))
+        if budget_s and not plan.sized_faults:
+            raise UsageError("this measurement began without --tolerance", remedy="Leave it out, or start a new one.")
+        plan = plan._replace(budget_s=budget_s or plan.budget_s)
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
         spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
         base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
-        plan = _new_plan(system, (faults or "").split(","), rounds or ROUNDS, base)
+        plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
         plan = _with_defaults(plan, "hosts" not in options, faults is None, is_temporary)
+        plan = _with_search(plan, budget_s, faults is None) if budget_s else plan
     plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
     plan = _with_each_run(plan, lambda run: with_consent(run, options))
@@ -174,6 +196,22 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
         systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
     faults = tuple((LEASE_FAULTS if all(sizes) else FAULTS).split(",")) if default_faults else plan.faults
     return plan._replace(systems=tuple(systems), faults=faults)
+
+
+def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> FailoverPlan:
+    """The plan that searches its faults with a size, and times the others.  Raises UsageError.
+
+    One fault is always timed, since a tolerance is only the cost of a timeout, and the failover is its benefit.
+    """
+    from onethrone.harness.experiments.failover.tolerance import SIZED
+
+    names = tuple(SIZED) if default_faults else plan.faults
+    timed = tuple(name for name in names if name not in SIZED)
+    if timed == names:
+        remedy = f"Add one of these: {', '.join(SIZED)}."
+        raise UsageError("--tolerance needs a fault that has a size", where="--faults", remedy=remedy)
+    sized = tuple(name for name in names if name in SIZED)
+    return plan._replace(faults=timed or ("kill",), sized_faults=sized, budget_s=budget_s)
 
 
 def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:

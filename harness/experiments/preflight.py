@@ -33,7 +33,7 @@ from onethrone.harness.common import files
 from onethrone.harness.common.columns import aligned
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.experiments.failover import report
+from onethrone.harness.experiments.failover.metrics import duration
 from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_rounds, to_ms
 from onethrone.harness.experiments.failover.schedules import workload
 from onethrone.harness.plan import generator
@@ -362,8 +362,8 @@ def table(preflight: Preflight) -> str:
     faults = [
         (
             steps[cost.fault][0],
-            report.duration(cost.without_leader_ms),
-            report.duration(cost.overlap_ms or cost.without_writes_ms),
+            duration(cost.without_leader_ms),
+            duration(cost.overlap_ms or cost.without_writes_ms),
             _remark(cost),
         )
         for cost in preflight.faults

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from onethrone.checker import catalog
 from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
 from onethrone.checker.summary import Untestable
-from onethrone.harness import Message, Option, UsageError, joined
+from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, written_schedule
 from onethrone.harness.plan.checks import in_every_role
@@ -43,6 +43,14 @@ OVERHEAD_S = 12.0
 
 Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
+
+
+class UnsupportedFaults(UsageError):
+    """The hosts or the system cannot do some faults of a schedule.  `reasons` says why, by kind."""
+
+    def __init__(self, message: Text, *, remedy: Text, reasons: Mapping[str, str]) -> None:
+        super().__init__(message, remedy=remedy)
+        self.reasons = dict(reasons)
 
 
 class FilteredSchedule(NamedTuple):
@@ -213,7 +221,14 @@ def choose(
         leave_out = Message("Leave these kinds out: ", Option("kinds", ",".join(remaining)))
         permission = clock_permission.remedy(capabilities.values(), _kinds_of(schedule))
         remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
-        raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
+        lacking = {
+            kind: why
+            for kind in _kinds_of(schedule)
+            for host in sorted(schedule.hosts_exposed(kind, view))
+            if (why := KINDS[kind].why_not(capabilities[host]))
+        }
+        message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
+        raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)
     return FilteredSchedule(schedule, left_out)

@@ -5,14 +5,15 @@
     tried.jsonl     runs/1-etcd/          the series (`harness.series.runner`)
 
 All results are read back from the histories in `runs`. So it does not matter when or how a measurement stopped: the
-next one counts the rounds that exist, and adds the rest.
+next one counts the rounds that exist, and adds the rest.  Only what no history has is taken from `failover.json`: the
+time that was spent, and why a fault cannot be injected.
 """
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,19 +22,24 @@ import msgspec
 from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
+from onethrone.harness.common import durations
 from onethrone.harness.common.progress import Progress, time_left
-from onethrone.harness.experiments.failover import metrics, report, schedules
+from onethrone.harness.experiments.failover import metrics, report, schedules, tolerance_report
 from onethrone.harness.experiments.failover.baseline import Baseline
 from onethrone.harness.experiments.failover.metrics import Failover, FailoverRow, InvalidRun
 from onethrone.harness.experiments.failover.rounds import Round, RunRounds, read_rounds
+from onethrone.harness.experiments.failover.tolerance import SIZED, Tolerance
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
-from onethrone.harness.results.folder import check_name
+from onethrone.harness.results.folder import RunFolder, check_name
+from onethrone.harness.runs.run_schedule import UnsupportedFaults
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Series
+from onethrone.nemesis.schedule import Schedule, ScheduleError
+from onethrone.nemesis.schedule import load as load_schedule
 
 FRUITLESS_MAX = 3
 """Maximum number of consecutive runs of a system that add no round."""
@@ -54,6 +60,10 @@ class FailoverPlan(NamedTuple):
     rounds: int
     """Of each system with each fault."""
     started: str
+    sized_faults: tuple[str, ...] = ()
+    """The faults whose tolerance is to be found, within `budget_s` for each system."""
+    budget_s: float = 0.0
+    resumed: Failover | None = None
 
 
 def load_failover_plan(folder: Path, rounds: int | None, trusted: trust.Trust = trust.NO_TRUST) -> FailoverPlan:
@@ -63,7 +73,9 @@ def load_failover_plan(folder: Path, rounds: int | None, trusted: trust.Trust = 
     trust.admit_all(paths, trusted, folder)
     plans = [load_plan(path, trusted, resumed=folder) for path in paths]
     systems = tuple(map(MeasuredSystem, failover.systems, plans))
-    return FailoverPlan(systems, tuple(failover.faults), rounds or failover.rounds_per_fault, failover.started)
+    sized = tuple(dict.fromkeys(tolerance.fault for tolerance in failover.tolerances))
+    rounds = rounds or failover.rounds_per_fault
+    return FailoverPlan(systems, tuple(failover.faults), rounds, failover.started, sized, failover.budget_s, failover)
 
 
 def check(plan: FailoverPlan, baseline: Baseline | None) -> None:
@@ -92,6 +104,9 @@ class Measurement:
         self._read: dict[Path, RunRounds] = {}
         """The rounds of each run that was already read."""
         self._started = time.monotonic()
+        self._spent_s = dict(plan.resumed.spent_s if plan.resumed else {})
+        earlier = plan.resumed.tolerances if plan.resumed else []
+        self._impossible = {(tolerance.system, tolerance.fault): tolerance.impossible for tolerance in earlier}
         try:
             for name in ("plans", "runs"):
                 (folder / name).mkdir(exist_ok=True)
@@ -109,12 +124,15 @@ class Measurement:
         interrupted; the results so far are in the folder.
         """
         failover, fruitless = self.result(), 0
-        while remaining := failover.remaining:
+        while failover.remaining:
             for measured in self._plan.systems:
                 if missing := failover.missing(measured.system):
                     self._run(measured, missing)
-            failover = self.result()
-            fruitless = fruitless + 1 if failover.remaining == remaining else 0
+                elif probes := failover.next_probes(measured.system):
+                    self._probe(measured, probes, failover.probing_s(measured.system))
+            before, failover = failover, self.result()
+            has_progressed = failover.remaining != before.remaining or failover.tolerances != before.tolerances
+            fruitless = 0 if has_progressed else fruitless + 1
             if fruitless == FRUITLESS_MAX and failover.broken:
                 break  # a broken promise is an answer, and may be the reason
             if fruitless == FRUITLESS_MAX:
@@ -128,15 +146,36 @@ class Measurement:
         plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
         left = self._time_left(schedule.duration_s / len(schedule.faults))
         self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
+        self._execute(measured, plan, schedule)
+
+    def _probe(self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float) -> None:
+        plan, schedule = schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
+        sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
+        self._progress.log(f"{measured.system}: trying {sizes}; in all, {self._time_left(0.0)}")
+        try:
+            self._execute(measured, plan, schedule)
+        except UnsupportedFaults as error:
+            for fault, why in error.reasons.items():
+                self._progress.log(f"{measured.system}: {fault} is not measured, because {why}")
+                self._impossible[measured.system, fault] = why
+            self._write()
+
+    def _execute(self, measured: MeasuredSystem, plan: Plan, schedule: Schedule) -> None:
+        started = time.monotonic()
         try:
             record = self._series.run(plan, schedule, shown=True)
         finally:
+            spent_s = self._spent_s.get(measured.system, 0.0) + time.monotonic() - started
+            self._spent_s[measured.system] = round(spent_s, 1)
             self._write()
         if record.failure:
             self._progress.log(f"the harness failed in this run: {record.error}")
 
     def _time_left(self, planned_round_s: float) -> str:
         """For all systems, at the pace of the rounds so far; before the first one, at the planned pace."""
+        if self._plan.sized_faults:
+            spent_s = [self._spent_s.get(measured.system, 0.0) for measured in self._plan.systems]
+            return f"at most {durations.text(round(sum(max(0.0, self._plan.budget_s - s) for s in spent_s)))} left"
         remaining = self.result().remaining
         done = self._rounds_at_start - remaining
         return time_left(remaining * ((time.monotonic() - self._started) / done if done else planned_round_s))
@@ -158,6 +197,17 @@ class Measurement:
     def _rounds(self, measured: MeasuredSystem, fault: str) -> list[Round]:
         return [round_ for run in self._runs(measured) for round_ in run.by_fault.get(fault, ())]
 
+    def _sized_rounds(self, measured: MeasuredSystem, fault: str) -> Iterator[tuple[float, Round]]:
+        """Each round with its size.  That is in the run's schedule: a history has no fault's intended length."""
+        for record, run in zip(self._records(measured), self._runs(measured), strict=True):
+            if rounds := run.by_fault.get(fault):
+                try:
+                    schedule = load_schedule(RunFolder(self.folder / record.run, self.folder / "runs").schedule)
+                except ScheduleError:  # it was removed, or is damaged
+                    continue
+                sizes = {hit.id: SIZED[fault].size_of(hit) for hit in schedule.faults if hit.kind == fault}
+                yield from ((sizes[round_.fault], round_) for round_ in rounds if sizes.get(round_.fault))
+
     # ---- results -----------------------------------------------------------------------------------------------------
 
     def result(self) -> Failover:
@@ -173,6 +223,11 @@ class Measurement:
             rounds_per_fault=self._plan.rounds,
             rows=[self._row(measured, fault) for measured in self._plan.systems for fault in self._plan.faults],
             broken=[run for measured in self._plan.systems for run in self._broken(measured)],
+            tolerances=[
+                self._tolerance(measured, fault) for measured in self._plan.systems for fault in self._plan.sized_faults
+            ],
+            budget_s=self._plan.budget_s,
+            spent_s=dict(self._spent_s),
         )
         return (
             msgspec.structs.replace(failover, compared=self._baseline.compare(failover)) if self._baseline else failover
@@ -190,6 +245,16 @@ class Measurement:
             fault=fault,
             lease=profile.lease is not None,
         )
+
+    def _tolerance(self, measured: MeasuredSystem, fault: str) -> Tolerance:
+        profile = system_of(measured.plan).profile()
+        return Tolerance(
+            system=measured.system,
+            fault=fault,
+            scale=SIZED[fault].scale(profile.timing.detect_s),
+            lease=profile.lease is not None,
+            impossible=self._impossible.get((measured.system, fault)) or schedules.why_no_probes(measured.plan, fault),
+        ).with_rounds(list(self._sized_rounds(measured, fault)))
 
     def _broken(self, measured: MeasuredSystem) -> list[InvalidRun]:
         return [InvalidRun(record.run, record.summary) for record in self._records(measured) if record.broken]

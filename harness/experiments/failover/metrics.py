@@ -2,12 +2,13 @@
 
 A row is one system with one fault. It holds every round, so that a later measurement can be compared with it, and the
 distribution of each duration. Rounds without a duration are left out of the distributions, and counted in `counts`.
+A `Tolerance` is one system with one fault at several sizes.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
@@ -20,13 +21,22 @@ from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.experiments.failover.rounds import Outcome, Round
+from onethrone.harness.experiments.failover.tolerance import Tolerance
 
 FILE = "failover.json"
 
 ROUNDS_FOR_P99 = 200
 """Minimum number of rounds for a 99th percentile.  With fewer, it would depend on a single round."""
 
+RUN_OVERHEAD_S = 30.0
+"""Seconds of a budget that are kept for a run's hosts, its start and its verdict.  It is enough on a busy machine."""
+PROBES_MIN_S = 15.0
+"""No run begins with less time than this for its probes."""
+PROBES_PER_RUN = 10
+"""Repeated probes fill a run up to this number.  More would delay the next step of the bisection."""
+
 Metric = Literal["without_leader", "without_writes", "takeover", "overlap", "failures"]
+Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
 class Distribution(msgspec.Struct, frozen=True):
@@ -81,6 +91,13 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
         if self.lease:
             return [("takeover", self.takeover), ("overlap", self.overlap)]
         return [("without_leader", self.without_leader), ("without_writes", self.without_writes)]
+
+
+def duration(ms: float | None) -> str:
+    """`5 ms`, `1.21 s`; of no number, a dash."""
+    if ms is None:
+        return "–"
+    return f"{ms:.0f} ms" if ms < 1000 else f"{ms / 1000:.{2 if ms < 10_000 else 0}f} s"
 
 
 def sample(rounds: Iterable[Round], metric: Metric) -> list[float]:
@@ -144,14 +161,24 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     rows: list[FailoverRow]
     broken: list[InvalidRun] = []
     compared: BaselineComparison | None = None
+    tolerances: list[Tolerance] = []
+    budget_s: Seconds = 0.0
+    """For all runs of each system, if there are tolerances to find."""
+    spent_s: dict[str, Seconds] = {}
+    """By system.  A run during which the command was killed is not included."""
 
     @property
     def valid(self) -> Valid:
-        """False: a run broke a promise, or something got worse.  "unknown": too few rounds, or a row without any."""
+        """False: a run broke a promise, or something got worse.  "unknown": too few rounds, or a row without any.
+
+        A fault that cannot be injected leaves it valid, as long as the tolerance of another one was measured.
+        """
         if self.broken or (self.compared is not None and self.compared.count("worse")):
             return False
         few = self.compared is not None and self.compared.count("too few rounds")
-        return "unknown" if few or not all(sample(row.rounds, "failures") for row in self.rows) else True
+        searched = [bool(tolerance.probes) for tolerance in self.tolerances if not tolerance.impossible]
+        unmeasured = bool(self.tolerances) and not (searched and all(searched))
+        return "unknown" if few or unmeasured or not all(sample(row.rounds, "failures") for row in self.rows) else True
 
     def missing(self, system: str) -> dict[str, int]:
         """By fault, the number of rounds that a system still lacks."""
@@ -161,10 +188,28 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         }
         return {fault: count for fault, count in missing.items() if count > 0}
 
+    def probing_s(self, system: str) -> float:
+        """Seconds that the schedule of a system's next run may take."""
+        return self.budget_s - self.spent_s.get(system, 0.0) - RUN_OVERHEAD_S
+
+    def next_probes(self, system: str) -> list[tuple[str, float]]:
+        """The faults and sizes of a system's next run, the most useful first; empty if its search is over."""
+        own = [tolerance for tolerance in self.tolerances if tolerance.system == system]
+        narrowing = _in_turns({tolerance.fault: tolerance.narrowing_sizes() for tolerance in own})
+        repeated = _in_turns({tolerance.fault: tolerance.repeated_sizes(self.rounds_per_fault) for tolerance in own})
+        has_time = self.probing_s(system) >= PROBES_MIN_S
+        return (narrowing + repeated)[: max(len(narrowing), PROBES_PER_RUN)] if has_time else []
+
     @property
     def remaining(self) -> int:
-        """Rounds that are still to be measured."""
-        return sum(sum(self.missing(system).values()) for system in self.systems)
+        """Rounds that are still to be measured.  Of a search, only those of its next run are known."""
+        return sum(sum(self.missing(system).values()) + len(self.next_probes(system)) for system in self.systems)
+
+
+def _in_turns(sizes: Mapping[str, Sequence[float]]) -> list[tuple[str, float]]:
+    """The first size of each fault, then the second, and so on: the time may be up after any of them."""
+    turns = range(max(map(len, sizes.values()), default=0))
+    return [(fault, own[turn]) for turn in turns for fault, own in sizes.items() if turn < len(own)]
 
 
 def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:

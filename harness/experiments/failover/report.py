@@ -8,12 +8,14 @@ from typing import Any
 
 from onethrone.checker.plural import plural
 from onethrone.harness.common.columns import aligned
+from onethrone.harness.experiments.failover import tolerance_report
 from onethrone.harness.experiments.failover.metrics import (
     Comparison,
     Distribution,
     Failover,
     FailoverRow,
     Metric,
+    duration,
     sample,
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
@@ -52,6 +54,10 @@ def headline(failover: Failover) -> str:
         if worse:
             return f"{worse} of {plural(len(failover.compared.samples), 'sample')} got worse since the baseline"
         return f"{plural(few, 'sample has', 'samples have')} too few rounds to decide" if few else "Nothing got worse"
+    return tolerance_report.headline(failover) if failover.tolerances else _slowest(failover)
+
+
+def _slowest(failover: Failover) -> str:
     main = [(row, *row.distributions[0]) for row in failover.rows]
     medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
@@ -80,13 +86,6 @@ def notes(row: FailoverRow) -> str:
     return "; ".join([f"overlap in {plural(overlaps, 'round')}"] * bool(overlaps) + leader_kept + others)
 
 
-def duration(ms: float | None) -> str:
-    """`5 ms`, `1.21 s`; of no number, a dash."""
-    if ms is None:
-        return "–"
-    return f"{ms:.0f} ms" if ms < 1000 else f"{ms / 1000:.{2 if ms < 10_000 else 0}f} s"
-
-
 def change(sample: Comparison) -> str:
     """A comparison as text: `without a leader: 1.21 s -> 1.80 s, worse (p = 0.0001)`."""
     before, after = (f"{n:.0%}" if sample.metric == "failures" else duration(n) for n in (sample.before, sample.after))
@@ -96,6 +95,7 @@ def change(sample: Comparison) -> str:
 def table(failover: Failover) -> str:
     """Everything for the terminal."""
     lines = [headline(failover) + ".", ""]
+    lines += tolerance_report.lines(failover)
     headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
     lines += aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
@@ -142,6 +142,7 @@ def render(failover: Failover) -> str:
             "failover": failover,
             "headline": headline(failover),
             "systems": systems(failover),
+            "tolerance": tolerance_report.view(failover) if failover.tolerances else None,
             "legend": [
                 " or ".join(dict.fromkeys(NAMES[row.distributions[place][0]] for row in failover.rows))
                 for place in (0, 1)

@@ -98,6 +98,8 @@ class Round(msgspec.Struct, frozen=True):
     """With a lease, these two take the place of the other durations."""
     change: LeaderChange | None = None
     """The first change of leader in a measured round; None if the leader stayed, or came back without an election."""
+    without_acts_ms: Milliseconds | None = None
+    """With a lease, the longest time in which no candidate acted."""
 
 
 class RunRounds(NamedTuple):
@@ -245,16 +247,21 @@ class _LeaseRounds(_RoundsReader):
     def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
         faults = sorted(self.timeline.faults.values(), key=lambda fault: fault.since)
         times = [*(fault.took_effect for fault in faults), self.timeline.shutdown]
-        return zip(faults, times, times[1:], strict=False)
+        recoveries = [phase.time for phase in self.timeline.phases if phase.phase == "majority"]
+        is_cut_short = bool(faults) and max(recoveries, default=-1) < faults[-1].since
+        return zip(faults[:-1] if is_cut_short else faults, times, times[1:], strict=False)
 
     def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
         start_ns, leaderships = fault.took_effect, self.timeline.lease_leaderships
-        rivals = [span for span, leadership in leaderships.spans() if leadership.host not in fault.targets]
+        hit = set(fault.targets).difference(self.timeline.voters)  # a fault of the store makes nobody a rival
+        rivals = [span for span, leadership in leaderships.spans() if hit and leadership.host not in hit]
         first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)
         gaps = [(max(since, start_ns), until) for since, until in leaderships.gaps(end_ns)]
         if first_ns is not None and first_ns < start_ns:
             return replace(round_, outcome="contested")
-        if any(until - since > self._lease.takeover_ns for since, until in gaps):
+        longest_ns = max([0, *(until - since for since, until in gaps)])
+        round_ = replace(round_, without_acts_ms=to_ms(longest_ns))
+        if longest_ns > self._lease.takeover_ns:
             return replace(round_, outcome="no leader")
         if first_ns is None and gaps and gaps[-1][1] == end_ns:
             return round_

@@ -9,6 +9,9 @@ The faults of a run are shuffled, so none of them always follows the same other 
 
 With a lease, a fault hits the acting candidate.  It outlasts the lease, and is held until another candidate acts or the
 bound has passed.  The next one waits for two leases, in which the old candidate can stop, and compete again.
+
+The probes of a search (`tolerance`) have runs of their own, which end early when the search's time is up.  Each waits
+until the cluster has converged and has acknowledged a write, so that it does not inherit the harm of the last one.
 """
 
 from __future__ import annotations
@@ -19,9 +22,10 @@ from functools import cache
 
 import msgspec
 
-from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.schema import CLIENT_TIMEOUT_S, LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.experiments.failover.tolerance import SIZED
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import over_limits, run_op_value
@@ -68,8 +72,11 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
     if not (profile := system_of(plan).profile()).features.standing_leader and not profile.lease:
         raise UsageError(f"{profile.name} has no standing leader, so there is no time without one to measure")
     for name in names:
+        if name in SIZED and name not in faults():
+            remedy = "Add --tolerance 10m to find out how much of it the system takes."
+            raise UsageError(f"{name} has a size, so it has no one failover time", where="--faults", remedy=remedy)
         if name not in faults():
-            raise UsageError(f"there is no {name!r}{did_you_mean(name, faults())}", where="--faults")
+            raise UsageError(f"there is no {name!r}{did_you_mean(name, [*faults(), *SIZED])}", where="--faults")
         for host in profile.candidates or host_names(plan):
             if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")
@@ -91,6 +98,43 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
     schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().timing.detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule
+
+
+def probing_run_of(
+    plan: Plan, probes: Sequence[tuple[str, float]], number: int, limit_s: float
+) -> tuple[Plan, Schedule]:
+    """The plan's `number`th run, with as many of these faults, each at its size, as fit into `limit_s`."""
+    profile, servers, rng = system_of(plan).profile(), len(host_names(plan)), random.Random(number)
+    lease_s = profile.lease_time_s
+    hits = [SIZED[name].fault(size, profile.timing.detect_s, bool(lease_s)) for name, size in probes]
+    jitter_s = JITTER_LEASES * lease_s or JITTER_S
+    schedule = Schedule.in_sequence(
+        (
+            msgspec.structs.replace(hit, id=f"f{index}", at_s=rng.uniform(0, jitter_s), after=CONVERGED)
+            for index, hit in enumerate(hits, 1)
+        ),
+        seed=number,
+        servers=servers,
+        warm_up_s=lease_s or WARM_UP_S,
+        # TCP may stay silent after heavy loss, and the failure detector then fires after the fault.
+        rest_s=REST_LEASES * lease_s or max(REST_S, profile.timing.detect_s),
+        majority_recovery_s=RECOVERY_S,
+        full_recovery_s=RECOVERY_S,
+        until=CONVERGED,
+        lease_time_s=lease_s,
+    )
+    # With `WRITE_DEADLINE_S`, it would be our impatience that stops the writes.
+    clients = plan.workload if lease_s else msgspec.structs.replace(workload(servers), deadline_s=CLIENT_TIMEOUT_S)
+    return plan.replace(seed=number, workload=clients), msgspec.structs.replace(schedule, limit_s=round(limit_s, 3))
+
+
+def why_no_probes(plan: Plan, name: str) -> str:
+    """Why the plan rules out this sized fault, whatever its hosts can do; empty if it does not."""
+    profile = system_of(plan).profile()
+    _, schedule = probing_run_of(plan, [(name, SIZED[name].scale(profile.timing.detect_s).smallest)], 0, 0.0)
+    candidates = len(profile.candidates)
+    roles = [mistake.message for mistake in schedule.missing_roles(len(host_names(plan)) - candidates, candidates)]
+    return next(iter(roles or over_limits(plan, schedule).values()), "")
 
 
 def workload(servers: int) -> WorkloadPlan:

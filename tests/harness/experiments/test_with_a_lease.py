@@ -25,6 +25,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.failover import measurement, metrics, report
 from onethrone.harness.experiments.failover.rounds import Round, read_rounds
 from onethrone.harness.experiments.failover.schedules import run_of
+from onethrone.harness.experiments.failover.tolerance import Probe
 from onethrone.harness.experiments.shrink import broken_alike
 from onethrone.harness.experiments.suspects import condensed
 from onethrone.harness.plan.file import own_copy
@@ -104,6 +105,29 @@ def test_an_overlap_that_is_only_a_limit_is_measured_too(tmp_path: Path) -> None
 
 def test_a_round_fails_if_nobody_acts_for_longer_than_the_bound(tmp_path: Path) -> None:
     assert [taken_over(7, at).rounds(tmp_path)[0].outcome for at in (16.5, 17.5)] == ["led", "no leader"]
+
+
+@pytest.mark.parametrize(("resumes_at", "stopped"), [(6.5, False), (7.5, True)])
+def test_a_fault_of_the_store_may_stop_the_acts_without_a_takeover(
+    tmp_path: Path, resumes_at: float, stopped: bool
+) -> None:
+    run = Run().acts("n2", 1, 5, token=1).acts("n2", resumes_at, token=1)
+    run.fault("f1", "disk-slow", [{"disk": ["n1"]}], 5, 10, targets=["n1"])
+    (round_,) = run.rounds(tmp_path)
+    assert (round_.outcome, Probe(1, round_).failed("leader"), Probe(1, round_).failed("writes")) == (
+        "led",
+        False,
+        stopped,
+    )
+
+
+def test_a_round_that_an_interruption_cut_short_is_no_round(tmp_path: Path) -> None:
+    """It would pass for one in which the holder kept its lease."""
+    run = Run().acts("n2", 1, 6).cuts("n2", 5, 6)
+    run.phase("end", 6.1)
+    run.end(7)
+    run.write(tmp_path / "history.jsonl")
+    assert read_rounds(tmp_path).by_fault == {}
 
 
 def test_a_round_is_left_out_if_two_were_acting_already(tmp_path: Path) -> None:

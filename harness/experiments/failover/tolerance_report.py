@@ -1,0 +1,226 @@
+"""Tolerances for people: one table, one plot, and a sentence that compares two systems.
+
+A sentence claims only what the rounds show.  One system takes more than another if it never failed up to a size at
+which the other did.  It fails over sooner if the rank test says so.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from statistics import median
+from typing import Any
+
+from onethrone.checker.plural import plural
+from onethrone.harness.common import durations
+from onethrone.harness.common.columns import aligned
+from onethrone.harness.experiments.failover.baseline import judge
+from onethrone.harness.experiments.failover.metrics import Failover, duration, sample
+from onethrone.harness.experiments.failover.tolerance import QUESTIONS, SIZED, STOPPED_MS, Question, Tolerance
+from onethrone.nemesis.formatting import join_names
+
+ALPHA = 0.05
+"""The significance level for "fails over sooner".  Four rounds of each system can reach it."""
+
+HEADINGS = ("fault", "system", "", "never up to", "first at", "always from", "rounds", "")
+NUMBERS = range(3, 7)
+"""The columns that have numbers."""
+
+
+def size_text(fault: str, size: float) -> str:
+    """`840 ms`, or `20 %`."""
+    return f"{size:g} %" if SIZED[fault].unit == "%" else duration(size)
+
+
+def phrase(fault: str, size: float) -> str:
+    """`a sync of 840 ms`."""
+    return SIZED[fault].noun.format(size_text(fault, size))
+
+
+def headline(failover: Failover) -> str:
+    """The smallest fault that cost a leader.  Loss has another unit, and counts only if no other fault did."""
+    losses = [
+        (SIZED[tolerance.fault].unit == "%", size, tolerance.fault, tolerance.system)
+        for tolerance in failover.tolerances
+        if (size := tolerance.leader.first_failed) is not None
+    ]
+    if not losses:
+        is_measured = any(tolerance.probes for tolerance in failover.tolerances)
+        return "No size that was tried cost a leader" if is_measured else "No tolerance could be measured"
+    _, size, fault, system = min(losses)
+    return f"{system} can lose its leader to {phrase(fault, size)}"
+
+
+def lines(failover: Failover) -> list[str]:
+    """The table and its sentences for the terminal; empty without tolerances."""
+    if not failover.tolerances:
+        return []
+    table = aligned([HEADINGS, *_rows(failover)], right=NUMBERS)
+    return [*table, "", *_key(failover), "", *(line for text in trade_offs(failover) for line in (text, ""))]
+
+
+def view(failover: Failover) -> dict[str, Any]:
+    """The same for the page, with the plot."""
+    table = {"headings": HEADINGS, "numbers": NUMBERS, "rows": list(_rows(failover)), "key": _key(failover)}
+    return table | {"trade_offs": trade_offs(failover), "plot": _plot(failover)}
+
+
+def _by_fault(failover: Failover) -> dict[str, list[Tolerance]]:
+    by_fault: dict[str, list[Tolerance]] = {}
+    for tolerance in failover.tolerances:
+        by_fault.setdefault(tolerance.fault, []).append(tolerance)
+    return by_fault
+
+
+# ---- the table -------------------------------------------------------------------------------------------------------
+
+
+def _rows(failover: Failover) -> Iterator[tuple[str, ...]]:
+    for fault, tolerances in _by_fault(failover).items():
+        for tolerance in tolerances:
+            if tolerance.probes:
+                yield fault, tolerance.system, *_cells(tolerance, "leader")
+                yield "", "", *_cells(tolerance, "writes")
+            else:
+                yield fault, tolerance.system, "", "–", "–", "–", "0", _why_not(failover, tolerance)
+
+
+def _why_not(failover: Failover, tolerance: Tolerance) -> str:
+    if not tolerance.given_up and failover.next_probes(tolerance.system):
+        return "still to be measured"
+    why = tolerance.given_up or ("the hosts were overloaded" if tolerance.starved else "the time ran out")
+    return f"not measured, because {why}"
+
+
+def _event(tolerance: Tolerance, question: Question) -> str:
+    return "leader changes" if question == "leader" else "acts stop" if tolerance.lease else "writes stop"
+
+
+def _cells(tolerance: Tolerance, question: Question) -> tuple[str, ...]:
+    bracket, answers = tolerance.bracket(question), tolerance.answers(question)
+    ends = (bracket.safe, bracket.first_failed, bracket.fatal)
+    sizes = ("–" if size is None else _tally(tolerance, question, size) for size in ends)
+    return _event(tolerance, question), *sizes, str(len(answers)), "; ".join(_notes(tolerance, question))
+
+
+def _tally(tolerance: Tolerance, question: Question, size: float) -> str:
+    """`840 ms (2/5)`: two of five rounds at that size failed."""
+    answers = [failed for tried, failed in tolerance.answers(question) if tried == size]
+    return f"{size_text(tolerance.fault, size)} ({sum(answers)}/{len(answers)})"
+
+
+def _notes(tolerance: Tolerance, question: Question) -> Iterator[str]:
+    bracket = tolerance.bracket(question)
+    if not tolerance.answers(question):
+        yield "not measured, because no client wrote"
+    elif bracket.narrowing_sizes(tolerance.scale):
+        yield "needs more time"
+    elif bracket.first_failed is None:
+        yield "no larger size is tried"
+    elif bracket.safe is None:
+        yield "no smaller size is tried"
+    if question == "leader":
+        left_out = {"on overloaded hosts": tolerance.starved, "not verified": tolerance.unverified}
+        yield from (f"{plural(count, 'round')} {why}, left out" for why, count in left_out.items() if count)
+
+
+def _key(failover: Failover) -> list[str]:
+    faults = "; ".join(f"{fault}: {SIZED[fault].about}" for fault in _by_fault(failover))
+    work = "no candidate acts" if all(one.lease for one in failover.tolerances) else "no write is acknowledged"
+    spent = ", ".join(f"{system} {durations.text(round(spent_s))}" for system, spent_s in failover.spent_s.items())
+    return [
+        f"Sizes of {faults}.",
+        f"(2/5) means in 2 of 5 rounds at that size. A stop means that {work} for {STOPPED_MS / 1000:g} s.",
+        f"Time spent, of {durations.text(failover.budget_s)} for each system: {spent or 'none yet'}.",
+    ]
+
+
+# ---- the sentence ----------------------------------------------------------------------------------------------------
+
+
+def trade_offs(failover: Failover) -> list[str]:
+    """For each system but the first, what it gains over the first, and what the first gains over it."""
+    first, *others = failover.systems
+    return [] if failover.remaining else [_trade_off(failover, other, first) for other in others]
+
+
+def _trade_off(failover: Failover, one: str, other: str) -> str:
+    gains = [(system, _gains(failover, system, rival)) for system, rival in ((one, other), (other, one))]
+    clauses = [f"{system} {join_names(own)}" for system, own in gains if own]
+    if not clauses:
+        return f"The rounds show no difference between {one} and {other}."
+    return ", while ".join(clauses) + ("." if clauses[1:] else "; the rounds show no cost of that.")
+
+
+def _gains(failover: Failover, system: str, rival: str) -> list[str]:
+    gains = []
+    fault = failover.faults[0]
+    times = {row.system: sample(row.rounds, row.distributions[0][0]) for row in failover.rows if row.fault == fault}
+    if times.get(system) and times.get(rival) and judge(times[rival], times[system], ALPHA)[1] == "worse":
+        medians = " against ".join(duration(median(times[name])) for name in (system, rival))
+        gains.append(f"fails over sooner ({fault}: {medians})")
+    for question, verb in (("leader", "keeps its leader"), ("writes", "keeps working")):
+        if harsher := list(_takes_more(failover, system, rival, question)):
+            gains.append(f"{verb} through {join_names(harsher)}")
+    return gains
+
+
+def _takes_more(failover: Failover, system: str, rival: str, question: Question) -> Iterator[str]:
+    for fault, tolerances in _by_fault(failover).items():
+        brackets = {tolerance.system: tolerance.bracket(question) for tolerance in tolerances}
+        if system in brackets and rival in brackets:
+            own, other = brackets[system], brackets[rival]
+            if own.safe and other.safe and other.first_failed and own.safe >= other.first_failed:
+                yield f"{SIZED[fault].harsher} ({size_text(fault, own.safe)} against {size_text(fault, other.safe)})"
+
+
+# ---- the plot --------------------------------------------------------------------------------------------------------
+
+WIDTH, LEFT, RIGHT = 1000, 300, 975
+LANE, PANEL_GAP = 22, 48
+"""In the units of the SVG.  A panel is one fault, and a lane one question about one system."""
+NAME_MAX = 28
+"""Maximum number of characters of a system's name in the plot.  Its end is kept, which has the settings."""
+
+
+def _plot(failover: Failover) -> dict[str, Any]:
+    panels, y = [], 14
+    measured = [tolerance for tolerance in failover.tolerances if tolerance.probes]
+    for fault in dict.fromkeys(tolerance.fault for tolerance in measured):
+        axis = _Axis([one for one in measured if SIZED[one.fault].unit == SIZED[fault].unit])
+        pairs = [(one, question) for one in measured if one.fault == fault for question in QUESTIONS]
+        lanes = [_lane(*pair, axis) | {"y": y + LANE * number} for number, pair in enumerate(pairs, 1)]
+        ticks = [(axis.x(size), size_text(fault, size)) for size in axis.ticks]
+        bottom = y + LANE * len(lanes) + LANE // 2 + 3
+        panel = {"fault": fault, "about": SIZED[fault].about, "y": y, "bottom": bottom}
+        panels.append(panel | {"ticks": ticks, "lanes": lanes})
+        y = bottom + PANEL_GAP
+    return {"width": WIDTH, "left": LEFT, "height": y - PANEL_GAP // 2, "panels": panels}
+
+
+class _Axis:
+    """A logarithmic axis for the probes of these searches, with ticks at 1, 2 and 5 times a power of ten."""
+
+    def __init__(self, tolerances: list[Tolerance]) -> None:
+        sizes = [probe.size for tolerance in tolerances for probe in tolerance.probes]
+        steps = [digit * 10.0**power for power in range(-3, 14) for digit in (1, 2, 5)]
+        self._low = max(step for step in steps if step < min(sizes))
+        self._high = min(step for step in steps if step >= max(sizes))
+        self.ticks = [step for step in steps if self._low <= step <= self._high]
+
+    def x(self, size: float) -> float:
+        return round(LEFT + (RIGHT - LEFT) * math.log(size / self._low) / math.log(self._high / self._low), 1)
+
+
+def _lane(tolerance: Tolerance, question: Question, axis: _Axis) -> dict[str, Any]:
+    bracket, name = tolerance.bracket(question), tolerance.system
+    safe_x, fatal_x = axis.x(bracket.safe) if bracket.safe else LEFT, axis.x(bracket.fatal) if bracket.fatal else RIGHT
+    return {
+        "system": "" if question != "leader" else name if len(name) <= NAME_MAX else f"…{name[1 - NAME_MAX :]}",
+        "question": _event(tolerance, question),
+        "bands": [("never", LEFT, safe_x), ("maybe", safe_x, fatal_x), ("always", fatal_x, RIGHT)],
+        "marks": [
+            (axis.x(size), failed, _tally(tolerance, question, size))
+            for size, failed in dict.fromkeys(tolerance.answers(question))
+        ],
+    }
