@@ -236,7 +236,7 @@ def test_the_sentence_claims_no_difference_that_lies_within_the_brackets() -> No
         "The rounds show no difference between b and a."
     ]
     assert tolerance_report.trade_offs(with_tolerances(precise, searched(turning_at(600), system="b"))) == [
-        "a keeps its leader through longer pauses (1.00 s against 550 ms); the rounds show no cost of that."
+        "a keeps its leader through longer pauses (1.00 s against 500 ms); the rounds show no cost of that."
     ]
 
 
