@@ -76,8 +76,8 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     "budget_s",
     metavar="10m",
     type=Duration(least_s=BUDGET_MIN_S),
-    help="Also find how long a pause or a round trip, how much loss, and how slow a sync each system takes before its "
-    "leader changes, and before writes stop. Spend at most this long on each system.",
+    help="Also find how long a pause or a round trip, how much loss, and how slow a sync or a store each system takes "
+    "before its leader changes, and before writes stop. Spend at most this long on each system.",
 )
 @flags(
     "ssh_config",
@@ -205,7 +205,9 @@ def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> F
     """
     from onethrone.harness.experiments.failover.tolerance import SIZED
 
-    names = tuple(SIZED) if default_faults else plan.faults
+    has_lease = any(registry.is_lease(measured.plan.system) for measured in plan.systems)
+    usual = tuple(name for name, fault in SIZED.items() if has_lease or not fault.needs_lease)
+    names = usual if default_faults else plan.faults
     timed = tuple(name for name in names if name not in SIZED)
     if timed == names:
         remedy = f"Add one of these: {', '.join(SIZED)}."

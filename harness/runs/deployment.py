@@ -19,7 +19,7 @@ import logging
 import shlex
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
+from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import releases
@@ -48,7 +49,7 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
-from onethrone.nemesis.kinds.backends import FAKETIME
+from onethrone.nemesis.kinds.backends import FAKETIME, SECCOMP
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -120,6 +121,7 @@ class Deployment:
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
+        self._latency = latency.as_fault(plan.nemesis, list(cluster.remotes))
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self._servers.items() if server.status},
@@ -207,6 +209,19 @@ class Deployment:
             if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
                 paths = {host: f"{self._directory}/{self._servers[host].data_dir}" for host in hosts}
                 self._request_all({host: Request(do=backend.prepare, path=paths[host]) for host in hosts}, deadline_s)
+
+    def start_latency(self, deadline_s: float, hosts: Collection[str] = ()) -> None:
+        """Put the plan's latency in force on these hosts, or on all.  Raises HostError."""
+        if self._latency is not None:
+            requests = self._latency.requests(self._cluster.addresses)
+            self._request_all({host: self._completed(host, requests[host]) for host in hosts or requests}, deadline_s)
+
+    def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
+        """End the plan's latency, and return what each host has measured.  The shutdown retries where this fails."""
+        if self._latency is None:
+            return {}
+        answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
+        return {host: answer.verified for host, answer in answers.items() if answer.ok}
 
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
         """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
@@ -318,6 +333,8 @@ class Deployment:
             "stderr": command.output,
             "clock": command.clock if has_faketime else None,
         }
+        if host in self._cluster.hosts_with(SECCOMP):
+            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0}
         if spec.state_files:
             server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
             server["watch"] = spec.state_files.parse_changed is not None
@@ -378,7 +395,7 @@ class Deployment:
         """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
         for name in request.get("backends", ()):
             if host in self._cluster.hosts_with(BACKENDS[name]):
-                request = {**request, "backend": name}
+                request = {**request, "backend": name, "do": BACKENDS[name].do or request["do"]}
                 break
         if request["do"] == "upgrade":
             release = self._releases[request["version"]]
@@ -426,6 +443,7 @@ class Deployment:
         for release in list(self._releases.values())[1:]:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
+        self.start_latency(reboots.DEADLINE_S, [host])
         self._injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()

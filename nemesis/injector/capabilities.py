@@ -61,11 +61,40 @@ add rule ip {0} output ip daddr 192.0.2.1 dup to 192.0.2.1
 delete table ip {0}
 """.format(TABLE)
 
+LINE_RULES = """
+add table netdev {0}
+add chain netdev {0} egress {{ type filter hook egress device "lo" priority -10; policy accept; }}
+add rule netdev {0} egress ip daddr 192.0.2.1 meta mark set 1 fwd to "lo"
+delete table netdev {0}
+""".format(TABLE)
+
 DEVICE = "onethrone_probe"
 ON_DEVICE = (
     "ip link add {0} type veth && trap 'ip link del {0}' EXIT"
     " && tc qdisc add dev {0} root {1} {2} && tc qdisc show dev {0}"
 )
+
+# A thread installs a filter that allows everything, with a listener.  Since Linux 5.8 that hangs up as the thread ends.
+SECCOMP = """
+import ctypes, os, select, struct, sys, threading
+number = {"x86_64": 317, "aarch64": 277}.get(os.uname().machine if sys.maxsize > 2**32 else "")
+if not number:
+    sys.exit("syncs can be trapped only on x86-64 and arm64")
+libc, code = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0x7FFF0000))
+results = []
+def install():
+    libc.prctl(38, *map(ctypes.c_long, (1, 0, 0, 0)))
+    results.append(libc.syscall(*map(ctypes.c_long, (number, 1, 8)), struct.pack("HP", 1, ctypes.addressof(code))))
+    results.append(os.strerror(ctypes.get_errno()))
+thread = threading.Thread(target=install)
+thread.start()
+thread.join()
+if results[0] < 0:
+    sys.exit("its kernel refuses a seccomp filter with a listener: " + results[1])
+poll = select.poll()
+poll.register(results[0])
+sys.exit(0 if poll.poll(2000) else "trapping syncs takes Linux 5.8 or later")
+"""
 
 # linux/dm-ioctl.h: the call that lists the targets of device-mapper, with its version and the size of its buffer.
 LIST_TARGETS = 0xC138FD0D
@@ -77,11 +106,13 @@ def probe() -> Generator[float, None, dict[str, str]]:
     results: dict[str, str] = {}
     for capability, test in (
         ("nft", nft),
-        ("dup", lambda: results["nft"] or dup()),
+        ("dup", lambda: results["nft"] or accepts(DUP_RULES)),
+        ("delay-line", lambda: results["nft"] or frames() or accepts(LINE_RULES)),
         ("netem", lambda: queueing("netem", "delay 1ms")),
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
+        ("seccomp", seccomp),
         ("device-mapper", device_mapper),
     ):
         results[capability] = test()
@@ -115,9 +146,9 @@ def nft() -> str:
     return "its table could not be deleted again" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
 
 
-def dup() -> str:
-    """Whether nftables can send a packet twice.  The script is one transaction, which leaves nothing."""
-    result = _run(["nft", "-f", "-"], stdin=DUP_RULES)
+def accepts(rules: str) -> str:
+    """Whether nftables takes these rules.  The script is one transaction, which leaves nothing."""
+    result = _run(["nft", "-f", "-"], stdin=rules)
     return _reason(result) if result.returncode != 0 else ""
 
 
@@ -148,6 +179,12 @@ def shell(script: str) -> str:
     """Whether a shell script succeeds."""
     result = _run(["sh", "-c", script])
     return "" if result.returncode == 0 else _reason(result)
+
+
+def seccomp() -> str:
+    """Whether a server's system calls can be trapped (`nemesis.injector.seccomp`)."""
+    result = _run([sys.executable, "-I", "-S", "-c", SECCOMP])
+    return "" if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
 
 
 def device_mapper() -> str:

@@ -86,6 +86,10 @@ class SizedFault(NamedTuple):
     lease_targets: str = ""
     shape: str = ""
 
+    @property
+    def needs_lease(self) -> bool:
+        return self.targets == STORE
+
     def scale(self, detect_s: float) -> Scale:
         """Its sizes for a system that takes this long to notice a lost leader.  No delay outlasts its fault."""
         if self.unit == "%":
@@ -130,6 +134,15 @@ SIZED = {
             "the time of a sync on every server",
             "delay_ms",
             targets="all",
+            lease_targets=STORE,
+        ),
+        SizedFault(
+            "slow-store",
+            "a store that is {} late",
+            "a slower store",
+            "how late the store answers every candidate",
+            "delay_ms",
+            targets=STORE,
             lease_targets=STORE,
         ),
     )
