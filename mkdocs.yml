@@ -48,6 +48,7 @@ nav:
       - campaigns.md
       - leases.md
       - failover.md
+      - choosing-a-timeout.md
       - report.md
       - reproducing.md
       - incidents.md

@@ -44,7 +44,8 @@ ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
 TOLERANCE_ROUNDS = 5
 """The default of --rounds with --tolerance."""
-BUDGET_MIN_S = 60.0
+BUDGET_MIN_S = 120.0
+"""With less, timing the failover would leave no time for a search."""
 
 FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
 HOSTS = 3

@@ -63,12 +63,12 @@ def _explore(box: Box) -> list[str]:
 
 
 def _failover(box: Box) -> list[str]:
-    choices: Options = {"--rounds": ["1", "3"], **_OUTPUT}
+    choices: Options = {"--rounds": ["1", "3"], "--tolerance": ["2m"], **_OUTPUT}
     choice = box.rng.randrange(6)
     if choice == 0:
         return ["failover", "--system", "/".join(_setting(box))]
     if choice == 1:
-        choices |= {"--faults": ["kill,one-way", "freeze"], "--baseline": [], "--ssh-config": [], "--resume": None}
+        choices |= {"--faults": ["kill,one-way", "pause,loss"], "--baseline": [], "--ssh-config": [], "--resume": None}
         return ["failover", *box.options(choices | _ON_HOSTS, 4)]
     baseline = (box.corpus.saved / "failover/failover.json").read_bytes()
     if choice == 2:

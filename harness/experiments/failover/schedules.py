@@ -125,7 +125,8 @@ def probing_run_of(
     )
     # With `WRITE_DEADLINE_S`, it would be our impatience that stops the writes.
     clients = plan.workload if lease_s else msgspec.structs.replace(workload(servers), deadline_s=CLIENT_TIMEOUT_S)
-    return plan.replace(seed=number, workload=clients), msgspec.structs.replace(schedule, limit_s=round(limit_s, 3))
+    limit_s = round(min(limit_s, 2 * schedule.duration_s), 3)  # a run shows its limit as the time that it will take
+    return plan.replace(seed=number, workload=clients), msgspec.structs.replace(schedule, limit_s=limit_s)
 
 
 def why_no_probes(plan: Plan, name: str) -> str:

@@ -67,8 +67,11 @@ class Scale(msgspec.Struct, frozen=True):
 class SizedFault(NamedTuple):
     """A kind of fault whose size is searched.
 
-    All but a pause hit every server.  A slow leader is replaced, after which writes go on.  So with a fault on the
-    leader alone, a larger size can do less harm than a smaller one, and no bisection would work.
+    Faults of the network hit every link, and those of a server hit the leader.  Slow syncs on all servers would show
+    nothing about a timeout: they also stall etcd's followers, which then sat out a sync of 5 s at a timeout of 0.5 s.
+
+    A slow leader is replaced, after which writes go on.  So writes suffer most just below the size that deposes it.
+    The search for that size tries them there, and every probe answers both questions.
     """
 
     kind: str
@@ -113,7 +116,12 @@ SIZED = {
     sized.kind: sized
     for sized in (
         SizedFault(
-            "pause", "a pause of {}", "longer pauses", "the leader is paused", targets="leader", lease_targets="leader"
+            "pause",
+            "a pause of {}",
+            "longer pauses",
+            "how long the leader is paused",
+            targets="leader",
+            lease_targets="leader",
         ),
         SizedFault(
             "delay",
@@ -125,15 +133,21 @@ SIZED = {
             shape="shatter",
         ),
         SizedFault(
-            "loss", "a loss of {}", "more loss", "packets lost on every link", "percent", unit="%", shape="shatter"
+            "loss",
+            "a loss of {}",
+            "more loss",
+            "the share of packets lost on every link",
+            "percent",
+            unit="%",
+            shape="shatter",
         ),
         SizedFault(
             "disk-slow",
             "a sync of {}",
             "slower syncs",
-            "the time of a sync on every server",
+            "how long each sync of the leader (or of a store) takes",
             "delay_ms",
-            targets="all",
+            targets="leader",
             lease_targets=STORE,
         ),
         SizedFault(

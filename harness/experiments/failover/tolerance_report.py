@@ -125,11 +125,10 @@ def _notes(tolerance: Tolerance, question: Question) -> Iterator[str]:
 
 
 def _key(failover: Failover) -> list[str]:
-    faults = "; ".join(f"{fault}: {SIZED[fault].about}" for fault in _by_fault(failover))
     work = "no candidate acts" if all(one.lease for one in failover.tolerances) else "no write is acknowledged"
     spent = ", ".join(f"{system} {durations.text(round(spent_s))}" for system, spent_s in failover.spent_s.items())
     return [
-        f"Sizes of {faults}.",
+        *(f"{fault}: {SIZED[fault].about}." for fault in _by_fault(failover)),
         f"(2/5) means in 2 of 5 rounds at that size. A stop means that {work} for {STOPPED_MS / 1000:g} s.",
         f"Time spent, of {durations.text(failover.budget_s)} for each system: {spent or 'none yet'}.",
     ]

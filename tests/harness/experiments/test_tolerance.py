@@ -24,6 +24,8 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.run_schedule import UnsupportedFaults
+from onethrone.harness.series import process
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -179,6 +181,12 @@ def test_a_search_is_resumed_with_its_probes_and_what_the_hosts_lack(tmp_path: P
     assert result.valid is True
 
 
+def test_what_the_hosts_lack_reaches_the_parent_of_a_run() -> None:
+    error = process._unpickled(process._raised(UnsupportedFaults("no", remedy="", reasons={"delay": "why"})).raised)
+    assert isinstance(error, UnsupportedFaults)
+    assert error.reasons == {"delay": "why"}
+
+
 def test_a_search_whose_time_is_spent_starts_no_run_until_it_gets_more(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         measure(tmp_path, planned("onethrone", "pause", 1), interrupted_at=3)
@@ -246,7 +254,7 @@ def test_the_sentence_claims_no_difference_that_lies_within_the_brackets() -> No
         ("--faults delay", "Add --tolerance 10m"),
         ("--tolerance 10m --faults kill", "--tolerance needs a fault that has a size"),
         ("--tolerance 10m --faults pause,los", "there is no 'los' (did you mean loss?)"),
-        ("--tolerance 5s", "from 60 s to"),
+        ("--tolerance 5s", "from 120 s to"),
         ("--tolerance soon", "give a length of time"),
     ],
 )
