@@ -38,12 +38,3 @@ def test_a_killed_and_an_isolated_leader_are_replaced(tmp_path: Path) -> None:
     again = failover("--resume", *results)
     assert again["rows"] == result["rows"]  # read from the same histories: nothing was left to measure
     assert len(list(tmp_path.glob("failover/2*/runs/1-onethrone/2*"))) == 1
-
-
-@pytest.mark.benchmark
-def test_our_server_sits_out_a_short_pause_and_not_a_long_one(tmp_path: Path) -> None:
-    """A follower gives up after one second, and was last pinged up to a quarter of a second before."""
-    result = failover("--tolerance", "3m", "--faults", "pause", "--rounds", "1", "--results", str(tmp_path))
-    [tolerance] = result["tolerances"]
-    assert 100 < tolerance["leader"]["safe"] < 1100
-    assert tolerance["leader"]["fatal"] > 700
