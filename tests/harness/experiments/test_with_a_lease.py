@@ -107,11 +107,11 @@ def test_a_round_fails_if_nobody_acts_for_longer_than_the_bound(tmp_path: Path) 
     assert [taken_over(7, at).rounds(tmp_path)[0].outcome for at in (16.5, 17.5)] == ["led", "no leader"]
 
 
-@pytest.mark.parametrize(("resumes_at", "stopped"), [(6.5, False), (7.5, True)])
+@pytest.mark.parametrize(("resumes_at", "stopped"), [(7, False), (8, True)])
 def test_a_fault_of_the_store_may_stop_the_acts_without_a_takeover(
     tmp_path: Path, resumes_at: float, stopped: bool
 ) -> None:
-    run = Run().acts("n2", 1, 5, token=1).acts("n2", resumes_at, token=1)
+    run = Run().acts("n2", 1, 5.5, token=1).acts("n2", resumes_at, token=1)
     run.fault("f1", "disk-slow", [{"disk": ["n1"]}], 5, 10, targets=["n1"])
     (round_,) = run.rounds(tmp_path)
     assert (round_.outcome, Probe(1, round_).failed("leader"), Probe(1, round_).failed("writes")) == (
