@@ -42,6 +42,7 @@ from onethrone.nemesis import storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
+from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
@@ -57,12 +58,13 @@ WAITER_CALM = 1.25
 """The calm after a waiting candidate was cut off, in leases.  It has to reconnect before its turn comes."""
 MAJORITY, EVERYONE = 2.0, 1.5
 """The least lengths of the recovery phases, in leases."""
-SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 33, 50.0
+SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 36, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
 """What the faults of the store's leader add to the default: in leases, and in seconds for the store's elections."""
 
 CUT, REFUSE, PAUSE, KILL, STOP = ("partition",), ("refuse",), ("pause", "freeze"), ("kill", "power-cut"), ("stop",)
+SLOW_STORE = ("slow-store",)
 
 
 class Roles(NamedTuple):
@@ -76,6 +78,8 @@ class Roles(NamedTuple):
     def allow(self, kind: str, target: str) -> bool:
         """Whether this kind can hit everybody whom the target may mean, and that is somebody."""
         role = targets.role_of(target)
+        if kind in TO_CLIENTS and not self.stores:
+            return False
         if role == STORE:
             return kind in self.store_kinds and self.stores >= (3 if target in _NEED_THREE_STORES else 1)
         return kind in self.candidate_kinds and (role == CANDIDATE or not self.stores or kind in self.store_kinds)
@@ -172,18 +176,19 @@ def _refuse_data_faults_on_small_store(roles: Roles) -> None:
 def untried(schedule: Schedule, stores: int) -> list[str]:
     """The basic faults that a schedule lacks, as in "pause of the holder".  Those of the store must outlast the lease.
 
-    >>> untried(draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause")), 4.0, 182.0), stores=1)
-    ['partition of the holder', 'refusal of connections of the holder', 'pause of the store']
+    >>> untried(draw(1, Roles(1, 3, ("kill", "stop"), ("kill", "stop", "pause", "refuse")), 4.0, 194.0), stores=1)
+    ['partition of the holder', 'pause of the store', 'slow store for the holder']
     """
     basic = [(kinds, ACTING) for kinds in (CUT, REFUSE, PAUSE, KILL, STOP)]
     basic += [(kinds, target) for target in _store_targets(stores) for kinds in (KILL, PAUSE)]
+    basic += [(SLOW_STORE, ACTING)] if stores else []
     tried = {
         (fault.kind, fault.targets)
         for fault in schedule.faults
         if fault.targets == ACTING or (fault.for_s or math.inf) > schedule.lease_time_s
     }
     return [
-        f"{KINDS[kinds[0]].noun or kinds[0]} of {_NOUNS[target]}"
+        f"{KINDS[kinds[0]].noun or kinds[0]} {'for' if kinds == SLOW_STORE else 'of'} {_NOUNS[target]}"
         for kinds, target in basic
         if not any((kind, target) in tried for kind in kinds)
     ]
@@ -216,7 +221,7 @@ def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool)
         held = target == STORE_LEADER
         scenarios += [[_Step(KILL + STOP + REFUSE, target, held=held)], [_Step(PAUSE + CUT, target, held=held)]]
     rng.shuffle(scenarios)
-    return scenarios
+    return [*scenarios, [_Step(SLOW_STORE, ACTING)]]
 
 
 def _other_templates(roles: Roles) -> list[FaultTemplate]:

@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params, log_uniform
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers, Param, Params, log_uniform
 
 PERIOD_MS = 100
 """The default period, which is also that of Linux's CPU quotas (`cpu.max`), and so of Kubernetes' CPU limits."""
@@ -40,6 +40,7 @@ class CpuThrottle(OnServers):
     request = {"do": "throttle", "period_ms": PERIOD_MS}
     start_verbs = ("is throttled", "are throttled")
     stop_verbs = ("runs at full speed again", "run at full speed again")
+    drawn = Draw.SERVERS | Draw.STORES | Draw.CANDIDATES
     simulation = "Throttle"
 
     def size(self, params: Params) -> dict[str, float] | None:

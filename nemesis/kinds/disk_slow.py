@@ -8,9 +8,9 @@ from typing import Any
 
 from onethrone.nemesis.formatting import describe_syncs
 from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
-from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers, Param, Params, log_uniform
 
-_DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms": 500}}
+_DRAWN_MS = {"slow": (20, 300), "very slow": (500, 3000)}
 
 
 class DiskSlow(OnServers):
@@ -34,6 +34,7 @@ class DiskSlow(OnServers):
     request = {"do": "disk"}
     start_verbs = ("has a slow disk", "have slow disks")
     stop_verbs = ("has a fast disk again", "have fast disks again")
+    drawn = Draw.SERVERS | Draw.STORES
     simulation = "SlowDisk"
     not_attached = "its syncs can be held only if the run starts it"
 
@@ -41,8 +42,7 @@ class DiskSlow(OnServers):
         return {"delay_s": params["delay_ms"] / 1000}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
-        return _DRAWN.get(variant, {})
+        return {"delay_ms": log_uniform(rng, *_DRAWN_MS[variant or "slow"])}
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
         return describe_syncs(evidence, "held")

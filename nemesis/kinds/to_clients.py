@@ -18,6 +18,7 @@ from onethrone.nemesis.kinds.delay import Delay
 from onethrone.nemesis.kinds.interface import (
     DELAY_MS,
     AtSender,
+    Draw,
     Effects,
     Fault,
     FaultError,
@@ -131,6 +132,7 @@ class SlowStore(ToClients):
         FaultTemplate(name, "all", high=0.6),
     )
     request = ToClients.request | {"only_data": True}
+    drawn = Draw.STORES | Draw.CANDIDATES
 
     def check_params(self, fault: Fault) -> None:
         if "jitter_ms" in fault.params and "delay_ms" not in fault.params:
