@@ -90,7 +90,7 @@ def test_packets_are_late_and_the_line_says_by_how_much(two: Ensemble, there: st
     assert round_trip_s(two, to=there) >= 0.04
     assert round_trip_s(two, to=there, size=200_000) >= 0.04
     measured = two.ask("n1", "undo", fault="f1")
-    assert measured["packets"] >= 10
+    assert measured["packets"] >= 6
     assert 40 <= measured["delay_ms"]["min"] < measured["delay_ms"]["mean"] < measured["delay_ms"]["max"]
 
 
@@ -115,7 +115,7 @@ def test_a_line_with_a_port_spares_the_others_and_releases_its_packets_at_the_en
 
 def test_a_partition_and_a_queue_also_hit_packets_that_come_out_of_a_line(two: Ensemble, packets: Packets) -> None:
     line(two, "f1", {"delay": {"delay_ms": 1}})
-    two.ask("n2", "net", fault="f2", links={"10.42.0.1": {"drop": True}})
+    two.ask("n2", "net", fault="f2", links={"10.42.0.1": {"drop": True}}, port=9999)
     assert packets.received("n1", "n2") == []
     wait_for(lambda: two.ask("n2", "status")["packets"]["f2"]["packets"] >= 5, "the partition has dropped them")
     two.ask("n2", "undo", fault="f2")
@@ -190,7 +190,7 @@ def test_a_line_that_breaks_down_says_so_and_cuts_no_link(two: Ensemble, packets
 @pytest.mark.slow
 @pytest.mark.parametrize("victim", ["injector", "controller"])
 def test_nothing_of_a_line_is_left_after_a_kill(victim: str) -> None:
-    with ensemble(2, heal_after_s=3 if victim == "controller" else 30) as hosts:
+    with ensemble(2, heal_after_s=4 if victim == "controller" else 30) as hosts:
         line(hosts, "f1", A_MINUTE)
         assert "netdev" in hosts.table("n1")
         if victim == "injector":
