@@ -139,7 +139,7 @@ def describe_changes(kind: str, evidence: Mapping[str, Any]) -> str:
 
 def describe_measurements(kind: str, evidence: Mapping[str, Any]) -> str:
     """What the hosts measured while a fault held, from the evidence of its end.  Empty if they measured nothing."""
-    return _by_host(evidence, KINDS[kind].describe_measurement) if kind in KINDS else ""
+    return _by_host(dict(sorted(evidence.items())), KINDS[kind].describe_measurement) if kind in KINDS else ""
 
 
 def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str:

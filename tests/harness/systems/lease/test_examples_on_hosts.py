@@ -95,7 +95,7 @@ def test_a_corrected_candidate_is_not_accused(example: str, seed: int, tmp_path:
 def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so(tmp_path: Path) -> None:
     verdict = judge(tmp_path, "kubernetes-corrected.toml", "--schedule", EXAMPLES / "schedules/slow-store.toml")
     assert verdict.violations == []
-    assert "the store was too slow to answer n" in (latest_run(tmp_path) / "report.html").read_text()
+    assert "The store was too slow to answer n" in (latest_run(tmp_path) / "report.html").read_text()
 
 
 def test_patroni_is_not_accused_under_partitions(seed: int, tmp_path: Path) -> None:
