@@ -19,8 +19,8 @@ The rules:
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
-8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed
-    for good, since it could never sync again.
+8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed,
+    since it could never sync again.  Only one with `restart_s` is started again, with a new supervisor.
 """
 
 from __future__ import annotations
@@ -226,10 +226,7 @@ class ServerProcess:
             for _ in self._close_terminal():
                 pass
         if self.syncs is not None and self.syncs.exit_code() is not None:
-            self._notify("syncs-failed", server=self.name, code=self.syncs.exit_code())
-            self.should_run, self._requested_stop = False, "kill" if self.proc else ""
-            self._halt(signal.SIGKILL)
-            self._destroy()
+            self._on_supervisor_exit(self.syncs.exit_code())
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.lives[-1].exit_code()
         self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
@@ -253,6 +250,14 @@ class ServerProcess:
         self.report_disk()
         if (always_restarts and not requested) or "permitted_by" in details:
             self.plan_restart()
+
+    def _on_supervisor_exit(self, code: int | None) -> None:
+        """Rule 8.  A candidate must come back, or it would be accused of not taking over."""
+        self._notify("syncs-failed", server=self.name, code=code)
+        if self.definition.get("restart_s") is None:
+            self.should_run, self._requested_stop = False, "kill" if self.proc else ""
+        self._halt(signal.SIGKILL)
+        self._destroy()
 
     @property
     def _restarts(self) -> bool:

@@ -51,10 +51,10 @@ while signal.sigwait([signal.SIGUSR1]):
 class Server:
     """The server above, with a supervisor of its syncs."""
 
-    def __init__(self, hosts: Ensemble) -> None:
+    def __init__(self, hosts: Ensemble, **more: float) -> None:
         self.hosts = hosts
         hosts.sh("n1", f"rm -f {OUT}")
-        self.pid = hosts.start("n1", SERVER, syncs={"wrap_at": 0})
+        self.pid = hosts.start("n1", SERVER, syncs={"wrap_at": 0}, **more)
         self.results("up")
 
     def send(self, *calls: str) -> None:
@@ -181,11 +181,20 @@ def test_when_the_supervisor_dies_no_sync_fails_and_the_kill_is_ours(one: Ensemb
     injector, stops = one.sh("n1", f"cat {DIRECTORY}/pid"), len(one.seen.named("n1", "stopped"))
     one.sh("n1", f"pid=$({SUPERVISORS}); kill -STOP {injector}; kill -9 $pid; sleep 0.3; kill -CONT {injector}")
     wait_for(lambda: one.seen.named("n1", "stopped")[stops:], "the server is killed")
-    assert [event["code"] for event in one.seen.named("n1", "syncs-failed")] == [-signal.SIGKILL]
+    assert one.seen.named("n1", "syncs-failed")[-1]["code"] == -signal.SIGKILL
     assert one.seen.named("n1", "stopped")[-1]["asked"] == "kill"
     assert server.output() == "", "its fsync never returned"
     one.ask("n1", "undo", fault="hang")
     assert one.ask("n1", "status")["servers"]["server"]["pid"] is None
+
+
+@pytest.mark.lab
+def test_a_candidate_whose_supervisor_died_comes_back_with_a_new_one(one: Ensemble) -> None:
+    server = Server(one, restart_s=0.01)
+    one.sh("n1", f": > {OUT}; kill -9 $({SUPERVISORS})")
+    server.results("up")
+    server.pid = one.ask("n1", "status")["servers"]["server"]["pid"]
+    assert server.call("fsync")["fsync"][0] == 0
 
 
 @pytest.mark.lab
