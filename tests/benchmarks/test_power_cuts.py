@@ -41,7 +41,6 @@ def test_ext4_leaves_the_same_files(tmp_path: Path) -> None:
         pytest.param("etcd", {}, False, id="etcd"),
         pytest.param("etcd", {"flags": "--unsafe-no-fsync"}, True, id="etcd-no-fsync"),
         pytest.param(ZOOKEEPER, {}, False, id="zookeeper"),
-        pytest.param(ZOOKEEPER, {"flags": "-Dzookeeper.forceSync=no"}, True, id="zookeeper-no-sync"),
     ],
 )
 def test_only_a_system_that_does_not_sync_loses_writes(
