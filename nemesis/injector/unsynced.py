@@ -7,7 +7,7 @@ After the server is killed, `lose` puts the snapshots back.  The rules follow ex
 1.  A file that was never synced is empty.
 2.  A file of up to WINDOW_BYTES is as it was at its last sync.
 3.  A larger file loses only what was appended, at its end or into space that it had allocated.  So a sync costs the
-    same however large the file is.
+    same however large the file is.  Between frequent syncs, allocated space is followed only to the end of a page.
 4.  No name is lost, and no truncation: ext4 commits them every 5 s, and with the sync of any other file.
 5.  A file that is renamed over another counts as synced then (`auto_da_alloc` in ext4(5)).
 6.  A file loses nothing if it was opened for synchronous writes, or was not written for WRITEBACK_S.
@@ -41,26 +41,28 @@ WRITEBACK_S = 30.0
 """Seconds after which Linux writes a file without being asked (`vm.dirty_expire_centisecs`)."""
 FILES_MAX = 2000
 """Maximum number of files that are followed.  Each takes a descriptor and a snapshot."""
+SEARCH_S = 1.0
+"""Minimum seconds between two searches for the end of a file's hole.  On tmpfs, one through 64 MB took 5 ms."""
 PRUNE_S = 1.0
 """Minimum seconds between two searches for deleted files."""
 
 
 class Snapshot(NamedTuple):
-    """A file of `size` bytes at a sync.  It had `window` at `start`, and zeros from there up to `zeros_until`."""
+    """A file of `size` bytes at a sync.  It had `window` at `start`, and zeros from there up to `zeros_until`, if known."""
 
     size: int = 0
     start: int = 0
     window: bytes = b""
     zeros_until: int = 0
 
-    def next(self, descriptor: int) -> Snapshot:
-        """The file as it is now.  The search for its first hole goes on where it ended the last time."""
+    def next(self, descriptor: int, search: bool) -> Snapshot:
+        """The file as it is now, up to its first hole from the last window on.  `search` finds that hole's end."""
         size = os.fstat(descriptor).st_size
         if size <= WINDOW_BYTES:
             content = os.pread(descriptor, size, 0)
             return Snapshot(len(content), 0, content)
         hole = os.lseek(descriptor, self.start if self.start < size else 0, os.SEEK_HOLE)
-        start, zeros_until = max(0, hole - WINDOW_BYTES), next(chunks(descriptor, size, hole), size)
+        start, zeros_until = max(0, hole - WINDOW_BYTES), next(chunks(descriptor, size, hole), size) if search else 0
         return Snapshot(max(size, hole), start, os.pread(descriptor, hole - start, start), zeros_until)
 
     def put_back(self, descriptor: int) -> int:
@@ -70,10 +72,13 @@ class Snapshot(NamedTuple):
             return 0
         if self.size > WINDOW_BYTES and not now.startswith(self.window.rstrip(b"\0")):
             return 0  # it was rewritten, and half of that must not be undone
+        end = self.start + len(self.window)
+        if end < self.size and not self.zeros_until and os.lseek(descriptor, end, os.SEEK_HOLE) > end:
+            return 0  # it has grown into a hole, in which there may be synced data
         lost = sum(old != new for old, new in zip(self.window, now))
         if lost:
             _write(descriptor, self.window, self.start)
-        lost += _erase(descriptor, self.start + len(self.window), self.zeros_until)
+        lost += _erase(descriptor, end, self.zeros_until)
         appended = _erase(descriptor, self.size, size)
         if appended:
             os.ftruncate(descriptor, self.size)
@@ -87,6 +92,7 @@ class _File:
         self.descriptor = descriptor
         self.snapshot = Snapshot()
         self.synchronous = False
+        self.searched_at = -SEARCH_S
 
 
 class UnsyncedWrites:
@@ -103,12 +109,14 @@ class UnsyncedWrites:
         self.unmodeled = ""
         """Why we do not know what is synced; empty if we do."""
 
-    def sync(self, path: str) -> None:
+    def sync(self, path: str, search: bool = False) -> None:
         """The server syncs this file.  Raises OSError and Refused."""
         file = self._file(path)
         if file is not None:
+            if time.monotonic() - file.searched_at >= SEARCH_S:
+                search, file.searched_at = True, time.monotonic()
             try:
-                file.snapshot = file.snapshot.next(file.descriptor)
+                file.snapshot = file.snapshot.next(file.descriptor, search)
             except OSError:  # another thread has truncated it
                 file.synchronous = True
 
@@ -117,7 +125,7 @@ class UnsyncedWrites:
         directory, self._all_synced_at = self._directory(), time.time()
         for _ in range(2):  # a rename that is under way may hide a file from one pass
             for name in files_in(directory.listing()):
-                self.sync(os.path.join(directory.path, name))
+                self.sync(os.path.join(directory.path, name), search=True)
 
     def settle(self) -> dict[str, Any]:
         """Like `sync_all`, but a failure only makes the server's syncs `unmodeled`."""

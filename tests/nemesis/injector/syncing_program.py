@@ -68,7 +68,7 @@ def allocated_as_etcd_does() -> None:
     for content in (LARGE, SYNCED):
         os.write(log, content)
         os.fdatasync(log)
-    os.write(log, LATER)
+    os.write(log, LATER[:300])
 
 
 @leaves(log=SYNCED.ljust(ALLOCATED_BYTES, b"\0"))

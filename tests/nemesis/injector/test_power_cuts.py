@@ -87,6 +87,16 @@ def test_a_file_that_was_truncated_or_rewritten_is_not_mixed_with_its_past(trial
     assert files_in(trial.data) == {"large": b"b" * 2 * size, "small": b"aa"}
 
 
+def test_synced_data_behind_a_hole_outlives_an_unsynced_write_that_fills_the_hole(trial: Trial) -> None:
+    run(
+        trial,
+        "db = write('db', b'a', 0); os.ftruncate(db, 1 << 20), os.fsync(db)",
+        "os.pwrite(db, b'c', 1 << 16), os.fsync(db), os.write(db, b'b' * 0xFFFF)",
+    )
+    trial.cut()
+    assert files_in(trial.data)["db"].replace(b"\0", b"") in (b"ac", b"a" + b"b" * 0xFFFF + b"c")
+
+
 @pytest.mark.parametrize(
     ("line", "why"),
     [
