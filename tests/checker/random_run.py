@@ -273,7 +273,7 @@ class RandomRun(RandomReports):
             return "partition", [{"drops": {one: [other], other: [one]} if rng.random() < 0.8 else {one: [other]}}]
         if kind == "loss":
             return kind, [{"degraded": {victims[0]: rest[:2]}}]
-        if kind == "disk" and len(self.ops) % 2:
+        if kind == "disk" and victims[0] in self.hosts[1::2]:
             kind = "cpu"
         effects: list[Value] = [{{"kill": "down", "pause": "paused"}.get(kind, kind): victims}]
         if rng.random() < 0.05:
