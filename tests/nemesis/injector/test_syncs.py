@@ -17,7 +17,7 @@ from onethrone.nemesis.injector.sync_supervisor import SYNCS
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, assert_host_is_clean, ensemble, wait_for
 
 OUT = f"{DIRECTORY}/out"
-HANG_MS = 3_600_000
+HANG_MS = 600_000
 SUPERVISORS = "pgrep -f 'supervisor of sync[s]' || true"
 
 # At each SIGUSR1, its first thread makes the calls that the file `calls` names, and prints "NAME ERRNO SECONDS".
@@ -214,7 +214,7 @@ def test_a_host_whose_sandbox_has_a_listener_lacks_the_capability() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
         door.settimeout(DEADLINE_S)
         door.bind(f"\0{name}")
-        argv = [*seccomp.wrapper(name, SYNCS), sys.executable, "-c", capabilities.SECCOMP]
+        argv = [*seccomp.wrapper(name, dict.fromkeys(SYNCS)), sys.executable, "-c", capabilities.SECCOMP]
         with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as process:
             door.sendto(b".", door.recvfrom(1, socket.MSG_PEEK)[1])  # the listener stays open in the socket
             _, reason = process.communicate(timeout=DEADLINE_S)
