@@ -32,7 +32,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
-from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, FAKETIME, RELEASES, STEP_DOWN, VDSO
+from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -153,13 +153,16 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
-        if server.command.clock_backend == VDSO.name:
-            own[FAKETIME.name] = f"{system_name} does not use libfaketime"
-        else:
-            own[VDSO.name] = f"{system_name} does not use the vDSO back end"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
-        capabilities[name] = {**of_host, **own, **refused}
+        capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
+
+
+def unused_backends(system: System, host: str) -> dict[str, str]:
+    """The back ends of `clock` that the host's server has not chosen, each with that as the reason."""
+    chosen = system.server(host).command.clock_backend
+    why = f"{system.profile().name} needs the back end {chosen}"
+    return {backend.name: why for backend in CLOCK_BACKENDS if backend.name != chosen}
 
 
 def usual_kinds(system: System) -> list[str]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import FAKETIME, VDSO
+from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS
 from onethrone.nemesis.kinds.interface import (
     Draw,
     Fault,
@@ -31,7 +31,7 @@ class ServerClockFault(OnServers):
         "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
         "host's clock is not touched."
     )
-    backends = (FAKETIME, VDSO)
+    backends = CLOCK_BACKENDS
     params = {
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),

@@ -168,7 +168,7 @@ def _start(engine: Podman | Docker, directory: str, name: str, image: str) -> in
     options = [
         *("--detach", "--network=none", f"--name={name}", f"--hostname={name}"),
         # A fault may need network rules and mounts, but no other right that an engine does not give.
-        *(f"--cap-add={right}" for right in ("NET_ADMIN", "NET_RAW", "SYS_ADMIN")),
+        *(f"--cap-add={right}" for right in ("NET_ADMIN", "NET_RAW", "SYS_ADMIN", "SYS_PTRACE")),
         *(_ulimit("nofile", resource.RLIMIT_NOFILE), _ulimit("nproc", resource.RLIMIT_NPROC)),
         *(f"--volume={directory}/hosts/{name}/{here}:{there}" for here, there in VOLUMES.items()),
         *([f"--volume={programs}:{linux.SHARED_PROGRAMS}:ro"] if os.path.isdir(programs) else []),

@@ -80,6 +80,18 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
         assert "Could not be tested: the faults delay, reorder and corrupt; the promises votes" in output
 
 
+@pytest.mark.parametrize(("system", "is_left_out"), [("etcd", True), ("zookeeper", False)])
+def test_hosts_without_the_clock_back_end_of_a_system_cost_only_its_campaign_that_kind(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch, system: str, is_left_out: bool
+) -> None:
+    hosts = SimpleNamespace(capabilities={"n1": {"faketime": "", "vdso": "it is an arm64"}})
+    monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(Controller, "_poll", lambda _: False)
+    _, _, err = command(capsys, "campaign", "--system", system, "--hosts", "lab:3", "--for", "8h")
+    assert ("n1 cannot do clock" in err) is is_left_out
+
+
 @pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
 def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
     _, out, _ = command(capsys, "run", "--system", "mongodb", "--hosts", "lab:3", "--dry-run", *kinds)
