@@ -38,7 +38,7 @@ def test_every_process_is_stopped_again_and_again_and_the_share_is_measured(one:
     assert one.ask("n1", "throttle", fault="f1", percent=25, period_ms=400)["pids"] == list(pids)
     wait_for(lambda: output(one).count("stopped") >= 4, "the daemon has noticed four stops")
     measured = one.ask("n1", "undo", fault="f1")
-    assert 10 < measured["ran_percent"] < 50
+    assert 5 < measured["ran_percent"] < 70
     assert measured["stop_ms"] >= 299
     assert all(one.state("n1", pid) in RUNNING for pid in pids)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -73,6 +74,11 @@ def rate(one: Ensemble, pid: int) -> float:
     return float((second["monotonic"] - first["monotonic"]) / (second["before"] - first["before"]))
 
 
+def standstills(one: Ensemble) -> set[int]:
+    """The times that the server has recently read twice."""
+    return {a for a, b in pairwise(line["monotonic"] for line in readings(one)) if a == b}
+
+
 def child_of(one: Ensemble, pid: int) -> int:
     one.sh("n1", f"touch {DIRECTORY}/fork")
     return int(wait_for(lambda: {r["pid"] for r in readings(one)} - {pid}, "the child runs").pop())
@@ -95,13 +101,13 @@ def test_a_clock_runs_at_the_rate_of_each_fault_and_never_backwards(one: Ensembl
         assert rate(one, pid) == pytest.approx(expected, rel=0.05)
         one.ask("n1", "undo", fault="f1")
         assert lead_s(reading(one, pid)) > -0.01
-    one.ask("n1", "clock", fault="f2", change="strobe", period_ms=100)
-    wait_for(lambda: 5 < len({r["monotonic"] for r in readings(one)}) < 20, "it stands and leaps")
+    one.ask("n1", "clock", fault="f2", change="strobe", period_ms=200)
+    wait_for(lambda: len(standstills(one)) > 2, "it stands and leaps")
     one.ask("n1", "undo", fault="f2")
     assert rate(one, pid) == pytest.approx(1, rel=0.05)
 
 
-def test_a_process_that_starts_under_a_frozen_clock_stops_at_its_own_time(one: Ensemble) -> None:
+def test_a_process_that_starts_under_a_frozen_clock_is_frozen_too(one: Ensemble) -> None:
     pid = start(one)
     one.ask("n1", "clock", fault="f1", change="freeze")
     child = child_of(one, pid)
