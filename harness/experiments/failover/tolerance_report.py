@@ -158,7 +158,7 @@ def _gains(failover: Failover, system: str, rival: str) -> list[str]:
     if times.get(system) and times.get(rival) and judge(times[rival], times[system], ALPHA)[1] == "worse":
         medians = " against ".join(duration(median(times[name])) for name in (system, rival))
         gains.append(f"fails over sooner ({fault}: {medians})")
-    for question, verb in (("leader", "keeps its leader"), ("writes", "keeps working")):
+    for question, verb in zip(QUESTIONS, ("keeps its leader", "keeps working"), strict=True):
         if harsher := list(_takes_more(failover, system, rival, question)):
             gains.append(f"{verb} through {join_names(harsher)}")
     return gains
