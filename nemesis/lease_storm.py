@@ -42,7 +42,6 @@ from onethrone.nemesis import storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
-from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
@@ -78,8 +77,6 @@ class Roles(NamedTuple):
     def allow(self, kind: str, target: str) -> bool:
         """Whether this kind can hit everybody whom the target may mean, and that is somebody."""
         role = targets.role_of(target)
-        if kind in TO_CLIENTS and not self.stores:
-            return False
         if role == STORE:
             return kind in self.store_kinds and self.stores >= (3 if target in _NEED_THREE_STORES else 1)
         return kind in self.candidate_kinds and (role == CANDIDATE or not self.stores or kind in self.store_kinds)

@@ -232,8 +232,8 @@ def test_basic_faults_that_slow_takeovers_leave_no_time_for_are_named(seed: int)
 
 
 def test_basic_faults_that_were_never_drawn_are_named_too() -> None:
-    no_pause = drawn(1, stores=3, kinds=("partition", "refuse", "kill", "stop"))
+    no_pause = drawn(1, stores=3, kinds=("partition", "refuse", "kill", "stop", "slow-store"))
     assert lease_storm.untried(no_pause, 3) == [f"pause of the {who}" for who in ("holder", "store", "store's leader")]
-    assert "kill of the store" in lease_storm.untried(drawn(1, duration_s=32.0), 1)
+    assert {"kill of the store", "slow store for the holder"} <= {*lease_storm.untried(drawn(1, duration_s=32.0), 1)}
     brief = replace(drawn(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
     assert "kill of the store" in lease_storm.untried(brief, 1)
