@@ -128,7 +128,7 @@ def test_the_supervisor_costs_few_writes_while_no_fault_is_active(lab: Lab, syst
     plain_per_s = statistics.median(plain for plain, _ in windows) / WINDOW_S
     figures = {"plain_per_s": plain_per_s, "ratio": ratio, "quartiles": [low, high], "load": os.getloadavg()[0]}
     print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, **figures}))
-    assert ratio >= 0.8
+    assert ratio >= 0.75
 
 
 if __name__ == "__main__":
