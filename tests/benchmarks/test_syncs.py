@@ -129,7 +129,7 @@ def test_the_supervisor_costs_few_writes_without_a_fault(lab: Lab, system: str, 
     plain_per_s = statistics.median(plain for plain, _ in windows) / WINDOW_S
     figures = {"plain_per_s": plain_per_s, "ratio": ratio, "quartiles": [low, high], "load": os.getloadavg()[0]}
     print(json.dumps({"benchmark": "sync_supervisor_cost", "system": system, "kind": kind, **figures}))
-    assert ratio >= 0.8
+    assert ratio >= (0.7 if kind == "power-cut" else 0.8)  # snapshots also copy a part of the file
 
 
 if __name__ == "__main__":
