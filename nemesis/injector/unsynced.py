@@ -48,7 +48,7 @@ PRUNE_S = 1.0
 
 
 class Snapshot(NamedTuple):
-    """A file of `size` bytes at a sync.  It had `window` at `start`, and zeros from there up to `zeros_until`, if known."""
+    """A file of `size` bytes at a sync.  It had `window` at `start`, then zeros up to `zeros_until`, if known."""
 
     size: int = 0
     start: int = 0
