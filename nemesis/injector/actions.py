@@ -308,7 +308,8 @@ class ClockAction(Action):
         clock, until = server.clock, time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
         assert clock is not None
         while True:
-            yield from _spread_skew(server)
+            if missed := (yield from _spread_skew(server)):
+                return {"skewed_when_resumed": missed}
             proc, skew = server.proc, clock.skew
             patched = next(iter(clock.in_vdso(server.own_processes())), None)
             if proc is None or not (patched or clock.has_library):
@@ -868,15 +869,19 @@ def _raise_problems(problems: list[str]) -> dict[str, Any]:
     return {}
 
 
-def _spread_skew(server: ServerProcess) -> Generator[float, None, None]:
-    """Let every process of the server notice its skew.  Raises Refused."""
+def _spread_skew(server: ServerProcess) -> Generator[float, None, list[int]]:
+    """Let every process of the server notice its skew.  Raises Refused.
+
+    Returns the processes that another fault has stopped inside their vDSO.  `ClockAction._search` skews them later.
+    """
     until = time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
     server.spread_skew()  # and once more, for what was forked meanwhile
-    while missed := server.spread_skew():
+    while (missed := server.spread_skew()) and not server.is_held:
         if time.monotonic() > until:
             raise Refused("the clock of process %d cannot be skewed: it never stops outside its vDSO" % missed[0])
         yield 0.002
     server.nudge()
+    return missed
 
 
 def _query_clock(address: list[Any]) -> Generator[float, None, list[faketime.Reading] | None]:

@@ -142,6 +142,21 @@ def test_a_paused_server_stays_paused_while_its_clock_is_skewed(one: Ensemble) -
     assert one.state("n1", pid) == "T"
 
 
+def test_a_server_that_was_paused_inside_its_vdso_is_skewed_when_it_resumes(one: Ensemble) -> None:
+    pid = start(one)
+
+    def pause_inside() -> bool:
+        one.ask("n1", "undo", fault="f1")
+        one.ask("n1", "pause", fault="f1")
+        counter, mapping = one.sh("n1", f"cat /proc/{pid}/syscall; grep vdso /proc/{pid}/maps").splitlines()
+        return int(counter.split()[-1], 16) in range(*(int(end, 16) for end in mapping.split()[0].split("-")))
+
+    wait_for(pause_inside, "a pause catches it there", deadline_s=300)
+    assert one.ask("n1", "clock", fault="f2", change="freeze") == {"skewed_when_resumed": [pid]}
+    one.ask("n1", "undo", fault="f1")
+    wait_for(lambda: rate(one, pid) == 0, "its clock stands still")
+
+
 def test_the_watchdog_ends_a_freeze_and_a_throttle_when_the_injector_is_killed() -> None:
     with ensemble(1) as one:
         pid = start(one)
