@@ -108,7 +108,15 @@ DEVICE_MAPPER = Backend(
         ("power-cut", "a disk of device-mapper does not survive a power cut"),
     ),
 )
-SNAPSHOTS = Backend("snapshots", builds_on="seccomp", common=True, network=True, needs_data_dir=True, at_start=True)
+SNAPSHOTS = Backend(
+    "snapshots",
+    remedy=NFT.remedy,
+    builds_on="seccomp",
+    common=True,
+    network=True,
+    needs_data_dir=True,
+    at_start=True,
+)
 DATA_DIR = Backend("data-dir", needs_data_dir=True)
 DATA_COPY = Backend("data-copy", needs_data_dir=True, at_start=True)
 
