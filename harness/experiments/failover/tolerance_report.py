@@ -1,7 +1,7 @@
 """Tolerances for people: one table, one plot, and a sentence that compares two systems.
 
-A sentence claims only what the rounds show.  One system takes more than another if it never failed up to a size at
-which the other did.  It fails over sooner if the rank test says so.
+A sentence claims only what the rounds show.  One system takes more than another if it kept its leader up to a size at
+which the other lost it.  It fails over sooner if the rank test says so.
 """
 
 from __future__ import annotations
@@ -158,15 +158,14 @@ def _gains(failover: Failover, system: str, rival: str) -> list[str]:
     if times.get(system) and times.get(rival) and judge(times[rival], times[system], ALPHA)[1] == "worse":
         medians = " against ".join(duration(median(times[name])) for name in (system, rival))
         gains.append(f"fails over sooner ({fault}: {medians})")
-    for question, verb in zip(QUESTIONS, ("keeps its leader", "keeps working"), strict=True):
-        if harsher := list(_takes_more(failover, system, rival, question)):
-            gains.append(f"{verb} through {join_names(harsher)}")
+    if harsher := list(_takes_more(failover, system, rival)):
+        gains.append(f"keeps its leader through {join_names(harsher)}")
     return gains
 
 
-def _takes_more(failover: Failover, system: str, rival: str, question: Question) -> Iterator[str]:
+def _takes_more(failover: Failover, system: str, rival: str) -> Iterator[str]:
     for fault, tolerances in _by_fault(failover).items():
-        brackets = {tolerance.system: tolerance.bracket(question) for tolerance in tolerances}
+        brackets = {tolerance.system: tolerance.leader for tolerance in tolerances}
         if system in brackets and rival in brackets:
             own, other = brackets[system], brackets[rival]
             if own.safe and other.safe and other.first_failed and own.safe >= other.first_failed:
