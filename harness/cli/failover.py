@@ -115,7 +115,7 @@ def failover(
     \b
       onethrone failover --hosts lab:3 --system onethrone,zookeeper,etcd
       onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500
-      onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500 --tolerance 10m
+      onethrone failover --system etcd,etcd/election_ms=500 --tolerance 10m
       onethrone failover --hosts lab:3 --baseline results/failover/latest
       onethrone failover --store etcd --candidate ./my-operator
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C

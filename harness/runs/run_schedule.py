@@ -289,7 +289,10 @@ def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble 
 
 
 def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
-    """`capabilities` are by host."""
+    """`capabilities` are by host.  A back end that moves the server's data is only for kinds that are asked for."""
+    if not plan.nemesis.kinds:
+        moving = {backend.name for backend in BACKENDS.values() if backend.prepare}
+        capabilities = {host: own - moving for host, own in capabilities.items()}
     try:
         drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:

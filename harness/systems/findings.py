@@ -35,7 +35,7 @@ class Finding(NamedTuple):
     """A bug that Onethrone has found in another project."""
 
     system: str
-    """The system under test; with a lease, the candidates' library, or their store."""
+    """The system under test; with a lease, the candidates' library, or their store as in `etcd-server`."""
     title: str
     """Its heading in docs/findings.md."""
     shows: Callable[[Verdict, Timeline], bool]
@@ -86,7 +86,7 @@ def match(verdict: Verdict, timeline: Timeline) -> Finding | None:
 def _libraries(timeline: Timeline) -> dict[str, str]:
     """The candidates' libraries and store, with their releases.  To PyPI, `-`, `_` and `.` in a name are the same."""
     libraries = timeline.run.libraries if timeline.run else {}
-    store = {timeline.lease.store: timeline.store_version} if timeline.lease else {}
+    store = {f"{timeline.lease.store}-server": timeline.store_version} if timeline.lease else {}
     return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
 
 
@@ -291,7 +291,7 @@ FINDINGS = (
         unless="your candidate ignores the result of the lock's heartbeat",
     ),
     Finding(
-        "etcd",
+        "etcd-server",
         "An etcd leader whose sync hangs revokes every lease",
         _loses_lease_after_hang,
         ("3.4.31", "3.5.13"),
