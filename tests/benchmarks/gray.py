@@ -42,6 +42,12 @@ FAULTS: dict[str, dict[str, Any]] = {
     "the leader's clock is frozen": {"kind": "clock", "targets": "leader", "change": "freeze"},
     "a follower's clock runs 4 times as fast": {"kind": "clock", "targets": "follower", "change": "skew", "rate": 4},
     "the leader's disk is full": {"kind": "disk-full", "targets": "leader"},
+    "the leader's syncs take 500 ms": {"kind": "disk-slow", "targets": "leader", "delay_ms": 500},
+    "the leader's syncs hang": {"kind": "disk-slow", "targets": "leader", "delay_ms": 600_000},
+    "the leader's syncs fail": {"kind": "disk-failing", "targets": "leader"},
+    "the leader's links take 500 ms": {"kind": "delay", "targets": "leader", "delay_ms": 500},
+    "the leader's links damage 30 %": {"kind": "corrupt", "targets": "leader", "percent": 30},
+    "the leader gets 2 % of its time": {"kind": "cpu-throttle", "targets": "leader", "percent": 2, "period_ms": 500},
 }
 
 
