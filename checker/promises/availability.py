@@ -31,6 +31,7 @@ from typing import Any, Final, NamedTuple
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse, waits
+from onethrone.checker.fault_sizes import TRIPS
 from onethrone.checker.gray_faults import GrayFault, apply_limits, describe, with_gray
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
@@ -212,10 +213,17 @@ class Availability:
     def _note_fault(self, op: Op, value: FaultOp) -> None:
         if (op.type, value.step) in (("ok", "stop"), ("fail", "start")):
             self._cut_off.pop(value.fault, None)
-        elif (value.cuts_clients or not (self._must_try or value.effects_after)) and value.step == "start":
+        elif value.step == "start" and self._may_cut_off(value):
             down = self.cluster.effects.down  # earlier versions only show that such a fault has no effects
             self._cut_off[value.fault] = sum({down.get(host, 0) for host in value.hosts})
         self._follows_leaders = self.cluster.run.leader_reads or bool(self._cut_off)
+
+    def _may_cut_off(self, value: FaultOp) -> bool:
+        """Whether this fault may make the tries of clients fail.  A small one does not, if their timeout has room."""
+        fault = self.cluster.fault_state.faults.get(value.fault)
+        if fault is not None and fault.size is not None and round(TRIPS * fault.size.delay_s * 1e9) <= self.timeout_ns:
+            return False
+        return bool(value.cuts_clients) or not (self._must_try or value.effects_after)
 
     def _note_phase(self, phase: str) -> None:
         if self._recovery is not None:

@@ -119,6 +119,25 @@ def test_clients_that_a_fault_hinders_accuse_nobody(
     assert outcome(story, tmp_path)[0] == ("unknown" if may_be_a_step_down else status)
 
 
+@pytest.mark.parametrize(
+    ("size", "timeout_s", "status"),
+    [
+        ({"delay_s": 0.001}, 2, "invalid"),
+        ({"loss": 0.0001}, 2, "invalid"),
+        ({"delay_s": 0.02}, 0.4, "invalid"),
+        ({"delay_s": 0.02}, 0.3, "valid"),
+        ({"delay_s": 1}, 2, "valid"),
+        ({"loss": 0.5}, 2, "valid"),
+    ],
+)
+def test_a_slight_fault_of_the_clients_hides_no_outage(
+    size: dict[str, float], timeout_s: float, status: str, tmp_path: Path
+) -> None:
+    story = refusing("n3", client_timeout_s=timeout_s)
+    story.fault("f1", "delay-clients", [], begin=9, end=19.5, hosts=["n3"], cuts_clients=True, size=size)
+    assert outcome(story, tmp_path)[0] == status
+
+
 @pytest.mark.parametrize(("server", "status"), [("n1", "unknown"), ("n3", "invalid")])
 def test_where_followers_may_refuse_only_tries_at_the_leader_convict(server: str, status: str, tmp_path: Path) -> None:
     assert outcome(refusing(server, leader_reads=True), tmp_path)[0] == status

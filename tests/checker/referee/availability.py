@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 
 from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, Case
-from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Value, is_client, leads
+from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Value, is_client, is_small, leads
 from tests.checker.referee.liveness import Span, convergence_bound, is_known_limit, judge_windows, restores
 from tests.checker.referee.time_account import Hosts, Stretch, explains, waits_run_out
 
@@ -52,15 +52,22 @@ class Service:
 
     def servers_cut_off(self) -> Iterator[set[str]]:
         active: dict[str, list[str]] = {}
-        for op in self.case.sorted:
+        for op, snapshot in zip(self.case.sorted, self.case.snapshots, strict=True):
             value: Value = op["value"] if op["process"] == "nemesis" else {"step": None}
             if (op["type"], value["step"]) in (("ok", "stop"), ("fail", "start")):
                 active.pop(value["fault"], None)
-            elif value["step"] == "start" and (
-                value.get("cuts_clients") or (not self.states_timeout and value.get("effects") == [])
+            elif (
+                value["step"] == "start"
+                and (value.get("cuts_clients") or (not self.states_timeout and value.get("effects") == []))
+                and not self.is_slight(snapshot.faults[value["fault"]].first["value"].get("size"))
             ):
                 active[value["fault"]] = value.get("hosts") or []
             yield {host for hosts in active.values() for host in hosts}
+
+    def is_slight(self, size: Value | None) -> bool:
+        if size is None or not is_small(size, self.case.ensemble):
+            return False
+        return bool(round(20 * size.get("delay_s", 0) * 1e9) <= self.timeout)
 
     def leaders(self, n: int) -> set[str]:
         snapshot = self.case.snapshots[n]

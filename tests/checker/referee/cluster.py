@@ -257,15 +257,19 @@ def starts_small_fault(op: Value, faults: Faults) -> bool:
     return bool(effects) and not effects & faults.possible
 
 
+def is_small(size: Value, ensemble: Ensemble) -> bool:
+    limits = {"loss": 0.02 * min(1, ensemble.patience_s), "delay_s": ensemble.patience_s / 10, "drift": 0.1}
+    return all(size.get(name, 0) <= limit + 1e-12 for name, limit in limits.items())
+
+
 def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Effects, list[dict[str, float]]]:
     """The effects that are not small, and the size of each that is."""
     large, small = set(), []
     for effect in NOTHING.union(*(effects for effects, _ in faults)):
         sizes = [fields_of(fault.first).get("size") for effects, fault in faults if effect in effects]
-        limits = {"loss": 0.02 * min(1, ensemble.patience_s), "delay_s": ensemble.patience_s / 10, "drift": 0.1}
-        total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in limits}
+        total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in ("loss", "delay_s", "drift")}
         is_gradual = effect[0] in (*GRADUAL, "cpu")
-        if is_gradual and None not in sizes and all(total[n] <= limits[n] + 1e-12 for n in limits):
+        if is_gradual and None not in sizes and is_small(total, ensemble):
             small.append(total)
         else:
             large.add(effect)
