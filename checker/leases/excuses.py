@@ -9,7 +9,7 @@ as an overlap, is compared with the times that such causes cover.  The rules:
 4.  Short stalls cover nothing, but allow for their own length, and for half a lease at most.
 5.  A cut, a refusal, a slow store or a restart of the store excuses nothing.
 6.  A slow disk stalls its candidate for the delay of one sync, at any time of the fault.  A long delay is a pause.
-    A throttled CPU does the same with its delay.
+    A throttled CPU does the same with its delay.  Neither acquits for more than that delay and the grace.
 
 Example: the lease and the grace are 15 s.  A is paused from 0 to 25 s, and B takes over at 17 s.
 
@@ -52,6 +52,11 @@ class Stall(NamedTuple):
     """The longest time for which the host stood still in it."""
     starved: bool
 
+    @property
+    def is_partial(self) -> bool:
+        """Whether the host may have run for most of it."""
+        return self.starved or self.length_ns < self.until - self.since
+
 
 class Judgment(NamedTuple):
     """What the excuses make of a suspect time."""
@@ -78,8 +83,8 @@ class Excuses:
         self._lease = lease = record.lease
         self._tail_ns = max(lease.duration_ns, lease.grace_ns)
         self._stalls = {host: self._stalls_of(host) for host in record.candidates}
-        self._pauses = self._pauses_by_host(starved=True)
-        self._injected_pauses = self._pauses_by_host(starved=False)
+        self._pauses = self._pauses_by_host(partial=True)
+        self._whole_pauses = self._pauses_by_host(partial=False)
         self._any_pauses = {
             host: Spans((s.since, s.until) for s in stalls if self._is_long(s) or not s.starved)
             for host, stalls in self._stalls.items()
@@ -115,9 +120,9 @@ class Excuses:
     def _is_long(self, stall: Stall) -> bool:
         return 2 * stall.length_ns >= self._lease.duration_ns
 
-    def _pauses_by_host(self, starved: bool) -> dict[str, Spans]:
+    def _pauses_by_host(self, partial: bool) -> dict[str, Spans]:
         return {
-            host: Spans((s.since, s.until) for s in stalls if self._is_long(s) and (starved or not s.starved))
+            host: Spans((s.since, s.until) for s in stalls if self._is_long(s) and (partial or not s.is_partial))
             for host, stalls in self._stalls.items()
         }
 
@@ -209,15 +214,19 @@ class Excuses:
         return None
 
     def _doubt_about_acquitting(self, hosts: Sequence[str], since: int, until: int, allowance_ns: int) -> Reason | None:
-        """A starved period covers all of its time, but the host is known to have lost only its delay."""
+        """A partial stall covers all of its time, but the host is known to have lost only its delay."""
         grace_ns = self._lease.grace_ns
-        covers = self._covers(hosts, since, until, allowance_ns, self._injected_pauses)
+        covers = self._covers(hosts, since, until, allowance_ns, self._whole_pauses)
         if until - since - _union(covers).covered_ns(since, until) <= allowance_ns:
             return None
         for host in hosts:
             for stall in self._stalls_touching(host, since - grace_ns, until):
-                if stall.starved and self._is_long(stall) and until - since > stall.length_ns + grace_ns + allowance_ns:
-                    return Reason("starved", f"{host} ran up to {seconds(stall.length_ns)} s late for lack of CPU time")
+                is_exceeded = until - since > stall.length_ns + grace_ns + allowance_ns
+                if stall.is_partial and self._is_long(stall) and is_exceeded:
+                    late = f"{host} ran up to {seconds(stall.length_ns)} s late"
+                    if stall.starved:
+                        return Reason("starved", f"{late} for lack of CPU time")
+                    return Reason("stall-unclear", f"{late} at a time, because of a slow disk or a throttled CPU")
         return None
 
 

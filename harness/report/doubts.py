@@ -20,6 +20,10 @@ EXPLANATIONS = {
     "epochs-recounted": ("The logs may be from two clusters.", "Import each cluster by itself, or use --since."),
     "no-fault": ("No fault was injected.", "Run it with faults, and for long enough to inject one."),
     "starved": ("The hosts were short of CPU time.", _QUIETER),
+    "stall-unclear": (
+        "A candidate went on acting for longer than its slow disk or throttled CPU explains.",
+        "Run the schedule again without that fault.",
+    ),
     "clock-error": ("The hosts' clocks could not be read precisely enough.", _QUIETER),
     "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
     "old-history": ("This history is too old to judge an outage beside a gray fault.", "Run its schedule again."),

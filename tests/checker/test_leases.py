@@ -493,6 +493,18 @@ def test_a_throttled_candidate_stalls_for_as_long_as_its_work_is_delayed(
     assert judge(story) == expected
 
 
+@pytest.mark.parametrize("effect", ["disk", "cpu"])
+@pytest.mark.parametrize(("delay_s", "stops_at", "expected"), [
+    (5, 34, "valid paused"), (5, 75, "unknown: stall-unclear"), (3600, 75, "valid paused"),
+])  # fmt: skip
+def test_a_fault_that_lasts_acquits_for_no_more_than_one_delay_and_the_grace(
+    effect: str, delay_s: float, stops_at: float, expected: str, judge: Judge
+) -> None:
+    story = handover(stops_at)
+    story.effect("slow", [{effect: ["n2"]}], 5, 70, size={"delay_s": delay_s})
+    assert judge(story) == expected
+
+
 @pytest.mark.parametrize(("late_s", "stops_at", "expected"), [
     (0.5, 20.6, "valid stalled"), (0.5, 22, "overlap"), (8, 35, "valid paused"), (8, 60, "unknown: starved"),
 ])  # fmt: skip

@@ -380,11 +380,12 @@ class Suspect:
         others = [time for name, time in self.excuses(self.long) if name != "clock"]
         return self.uncovered(others) > self.allowance and any(size is None for size, _ in self.clock_faults())
 
-    def is_only_starved(self) -> bool:
+    def is_only_slowed(self) -> bool:
         grace = self.case.grace
-        return not self.is_excused([stall for stall in self.long if stall.period is None]) and any(
+        whole = [s for s in self.long if s.period is None and s.length >= s.time[1] - s.time[0]]
+        return not self.is_excused(whole) and any(
             touch(stall.time, (self.since - grace, self.until))
             and self.until - self.since > stall.length + grace + self.allowance
             for stall in self.long
-            if stall.period is not None
+            if stall not in whole
         )

@@ -63,7 +63,7 @@ def has_late_act(case: LeaseCase) -> bool:
         succeeds = rival.begun >= max(own.begun, window_start(act))
         if own.host != rival.host and since < until and (succeeds or rival.lasted > latest(act)):
             suspect = Suspect(case, (own.host, rival.host), since, until)
-            if not suspect.is_excused() or suspect.is_only_starved() or suspect.needs_an_unsized_clock():
+            if not suspect.is_excused() or suspect.is_only_slowed() or suspect.needs_an_unsized_clock():
                 return True
             if case.strict and suspect.excuse() not in ("paused", "stalled"):
                 return True
@@ -100,7 +100,7 @@ def judge_overlap(suspect: Suspect, earlier: list[Suspect], judgment: Judgment) 
     if case.strict or not suspect.is_excused():
         doubted = not case.strict and (suspect.is_in_doubt() or suspect.depends_on_the_lease())
         judgment.accuse("overlap", suspect.since, withdrawn=doubted or missing or case.after_a_lost_sync(suspect.until))
-    elif missing or suspect.is_only_starved() or suspect.needs_an_unsized_clock() or ends_long_chain(suspect, earlier):
+    elif missing or suspect.is_only_slowed() or suspect.needs_an_unsized_clock() or ends_long_chain(suspect, earlier):
         judgment.unknown = True
     else:
         judgment.limits.append((suspect.since, suspect.until, suspect.excuse()))
