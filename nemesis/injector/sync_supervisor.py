@@ -11,7 +11,8 @@ The rules:
 
 1.  A sync is held for the sum of the delays that were in force when it came.  A fault that ends takes its part back at
     once.  So a delay that is longer than its fault is a hang.
-2.  After that, the sync fails with EIO if a fault says so.  Otherwise the kernel executes it.
+2.  A sync fails with EIO at once, if a fault says so when it comes.  One that is held never fails: its server may be
+    paused by then, and would learn of the error long after the fault.
 3.  Without the injector, all faults end.  The supervisor goes on until the last process with a filter is gone.
 4.  A copy of each listener waits in the socket `spares`.  If the supervisor dies, syncs therefore wait instead of
     failing, until the injector has killed the server.
@@ -145,7 +146,12 @@ class Supervisor:
 
     def _on_call(self, call: Call) -> None:
         delays = [fault for fault in self._faults.values() if fault.delay_s]
-        if not (delays and waits_for_disk(call)):
+        failing = [fault for fault in self._faults.values() if fault.fails and call.name != "sync"]  # it has no errors
+        if failing and waits_for_disk(call) and call.pid not in self._held:
+            for fault in failing:
+                fault.syncs += 1
+            seccomp.answer(call, errno.EIO)
+        elif not (delays and waits_for_disk(call)):
             self._answer(call)
         elif call.pid in self._held:  # a signal has restarted it
             self._held[call.pid] = self._held[call.pid]._replace(call=call)
@@ -169,12 +175,6 @@ class Supervisor:
             fault.note_wait(time.monotonic() - held.since, in_full)
 
     def _answer(self, call: Call) -> None:
-        failing = [fault for fault in self._faults.values() if fault.fails]
-        if failing and waits_for_disk(call) and call.name != "sync":  # sync(2) reports no errors
-            for fault in failing:
-                fault.syncs += 1
-            seccomp.answer(call, errno.EIO)
-            return
         for observe in self.observers:
             observe(call)
         seccomp.answer(call)

@@ -127,6 +127,16 @@ def test_a_hang_outlasts_a_pause_and_ends_with_its_fault(one: Ensemble, server: 
 
 
 @pytest.mark.lab
+def test_a_sync_fails_at_once_or_never(one: Ensemble, server: Server) -> None:
+    server.hang()
+    one.ask("n1", "syncs", fault="f1", fails=True)
+    one.ask("n1", "undo", fault="hang")
+    assert server.results("fsync")["fsync"][0] == 0
+    one.ask("n1", "syncs", fault="f2", delay_ms=HANG_MS)
+    assert server.call("fsync")["fsync"][0] == errno.EIO
+
+
+@pytest.mark.lab
 def test_a_throttle_stops_the_threads_beside_a_sync_that_hangs(one: Ensemble, server: Server) -> None:
     server.hang()
     assert one.ask("n1", "throttle", fault="t1", percent=1, period_ms=60_000)["states"] == ["D", "T"]
