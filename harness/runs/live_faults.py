@@ -101,12 +101,12 @@ class LiveFaults:
         by_reason: dict[str, list[str]] = {}
         for host in hosts:
             if reason := self._refusal(kind, host):
-                by_reason.setdefault(reason, []).append(host)
+                by_reason.setdefault(UNANNOUNCED if UNANNOUNCED in reason else reason, []).append(host)
         if by_reason:
             announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
             raise UsageError(
                 "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
-                remedy=announce if all(UNANNOUNCED in why for why in by_reason) else "",
+                remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
             )
         if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}, self.capabilities.values()):
             raise UsageError("\n".join(together))

@@ -138,7 +138,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
     own.
     """
-    system_name = system.profile().name
+    system_name, candidates = system.profile().name, system.profile().candidates
     capabilities = {}
     for name, of_host in of_hosts.items():
         server = system.server(name)
@@ -151,6 +151,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         own = {DATA_DIR.name: "", DATA_COPY.name: ""}
         if not server.data_dir:
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
+            why = "a candidate has no data directory" if name in candidates else why
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)

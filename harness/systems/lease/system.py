@@ -185,7 +185,11 @@ class LeaseSystem:
         """The store is not under test, so its files are neither judged nor inspected.  Events are the candidates'."""
         file = self.file
         if self.store.system and host not in self._candidates:
-            return replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
+            spec = replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
+            if self.store.table.volatile or self.store.system.profile().features.survives_power_cut:
+                return spec
+            why = f"if {self.store.name} lost a lease, correct candidates would overlap; it lacks `survives_power_cut`"
+            return replace(spec, unsupported_faults={"power-cut": why, **spec.unsupported_faults})
         spec = candidate.server(self._candidates[host], self._nodes[host])
         of_store = {} if self.store.system else dict.fromkeys(TO_CLIENTS, "these candidates have no store")
         return replace(

@@ -93,3 +93,14 @@ def test_a_server_that_does_not_sync_its_log_is_caught_and_the_run_replays(tmp_p
     assert "durability" in check(run).broken, result.stdout + result.stderr
     assert "bytes lost in version-2/txnlog" in (run / "report.html").read_text()
     assert json.loads(onethrone("replay", run, "--json").stdout)["verdict_same"] is True
+
+
+@pytest.mark.parametrize(("store", "refusal"), [("etcd", ""), ("redis", ""), ("kubernetes", "would overlap")])
+def test_only_a_store_that_syncs_its_leases_may_lose_its_power(store: str, refusal: str) -> None:
+    with ExitStack() as resources:
+        plan, _ = plan_of({"store": store, "candidate": "sleep 1000"}, resources, dry_run=True)
+        system = system_of(plan)
+        of_store = system.server("n1").unsupported_faults.get("power-cut", "")
+        of_candidate = run_schedule.perfect_capabilities(["n2"], system)["n2"]["snapshots"]
+    assert refusal in of_store if refusal else not of_store
+    assert of_candidate == "a candidate has no data directory"

@@ -282,6 +282,7 @@ def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
         ("join = 'j'", "join: needs init"),
         ("data_dir = '/var/db'", "data_dir: needs a folder below"),
         ("data_dir = '../db'", "data_dir: needs a folder below"),
+        ("survives_power_cut = true", "survives_power_cut: needs data_dir"),
     ],
 )
 def test_a_wrong_key_is_refused_with_its_line(create: Create, text: str, message: str) -> None:
