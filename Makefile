@@ -123,7 +123,7 @@ bench: host-packages test-packages compiled ## The benchmarks; needs a quiet mac
 	@tools/require strace:strace
 	$(PYTEST) -m benchmark -s tests/benchmarks
 
-gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (45 minutes)
+gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (1 hour)
 	$(BIN)/python -m tests.benchmarks.gray
 
 pace: host-packages test-packages ## Elections a minute, beside those of the command in OLD (20 minutes, on a quiet machine)
