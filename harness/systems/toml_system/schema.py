@@ -191,6 +191,10 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
             yield Problem("", "exits", str(error))
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
+    yield from _data_problems(system)
+
+
+def _data_problems(system: SystemFile) -> Iterator[Problem]:
     if system.survives_power_cut and not system.data_dir:
         yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
