@@ -46,7 +46,7 @@ RESPONSE_S = 30.0
 LINE_MAX = 200
 SYS_CLOCK_GETTIME = 228
 """On x86-64, the only architecture on which a fault skews this server's clock."""
-LIBC = ctypes.PyDLL(None)
+LIBC = ctypes.CDLL(None)
 
 
 def true_time_ns() -> int:
