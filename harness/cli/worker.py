@@ -28,6 +28,7 @@ _PR_SET_PDEATHSIG = 1
 def main(argv: list[str]) -> int:
     parent, task, *arguments = argv
     _end_with(int(parent))
+    sys.dont_write_bytecode = False  # container images often set it, and each child would compile for a second or more
     if task == "command":
         from onethrone.harness.cli.commands import main as onethrone
 
