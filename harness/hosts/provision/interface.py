@@ -92,6 +92,7 @@ class Hosts:
         addresses: By name, the IP address that the other hosts reach.  A host that is not in it is asked for its own.
         directory: Where the provisioner keeps its files, and what `down` takes; None if it created nothing.
         power_command: The command that freezes them and cuts their power, if there is one.
+        alike: Whether they were just made from the same files, so that a check of one holds for all.
     """
 
     names: tuple[str, ...]
@@ -99,6 +100,7 @@ class Hosts:
     addresses: Mapping[str, str] = field(default_factory=dict)
     directory: Path | None = None
     power_command: PowerCommand | None = None
+    alike: bool = False
 
 
 @dataclass(frozen=True)

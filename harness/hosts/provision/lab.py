@@ -22,7 +22,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Any
 
@@ -272,7 +272,7 @@ class LabProvisioner:
             programs=_program_cache(),
         )
         self._labs[lab.directory] = lab
-        return _hosts(lab)
+        return replace(_hosts(lab), alike=True)
 
     def image(self, spec: HostSpec) -> str:
         """The folder that the hosts are made of; empty for those of this machine's own files.  Raises UsageError."""
