@@ -378,7 +378,7 @@ class Controller:
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
         length_s = self._run_lengths_s[job.target]
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines)
+        return RunProcess(run, folder, folder, deadlines, report=False)  # its judge writes that
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         self.state.on_write_error(error)

@@ -1,4 +1,4 @@
-"""Judges a run on hosts after it has exited, and compacts its folder if it passed."""
+"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     else:
         outcome.folder = problem.folder
         try:
-            verdict = recheck(run)
+            verdict = _verdict_of(run, ending)
         except (HistoryError, InvalidValue) as error:
             problem.why = f"its history cannot be judged: {error}"
             outcome.judged("unknown")
@@ -70,6 +70,16 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     outcome.repeat = by_hosts and bool(outcome.unknown) and not (job.repeats or job.canary)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
+
+
+def _verdict_of(run: Path, ending: str) -> Verdict:
+    """A complete run has checked its own history.  Raises HistoryError and InvalidValue."""
+    saved = verdict_file.read(run / "results.json")
+    verdict = saved if saved and ending == "complete" else recheck(run)
+    if saved is None:
+        with warn_on_error(f"{run}: the verdict cannot be written"):
+            verdict_file.write(verdict, run / "results.json")
+    return verdict
 
 
 def _count(
@@ -97,7 +107,7 @@ def _count(
 
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> None:
-    """Add the coverage, write a missing report, and compact a passing run.  No error here changes the verdict."""
+    """Add the coverage, write the report, and compact a passing run.  No error here changes the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
     with warn_on_error(f"{run}: its coverage cannot be counted"):
@@ -106,12 +116,9 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
-    if not (run / "report.html").exists():
-        with warn_on_error(f"{run}: the verdict cannot be written"):
-            verdict_file.write(verdict, run / "results.json")
-        report_run(run, verdict)
-    if outcome.valid and not job.bug and not outcome.reported_errors:
-        report_run(run, verdict, link_logs=False)
+    passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
+    report_run(run, verdict, link_logs=not passed)
+    if passed:
         with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)
 

@@ -16,12 +16,15 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 
 
-def write_verdict(folder: RunFolder, progress: Progress, failure: str = "", promises: Iterable[str] = ()) -> Verdict:
+def write_verdict(
+    folder: RunFolder, progress: Progress, failure: str = "", promises: Iterable[str] = (), *, report: bool = True
+) -> Verdict:
     """Check the history of a run's folder, and write results.json and the report.  Raises HarnessError.
 
     Args:
         failure: What kept the harness from finishing the run.
         promises: The references of custom promises.
+        report: False leaves the report to the caller.
     """
     progress.log("checking the history")
     with progress.working("checking the history") as work:
@@ -43,5 +46,6 @@ def write_verdict(folder: RunFolder, progress: Progress, failure: str = "", prom
             f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
             remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
         ) from None
-    report_run(folder.path, verdict)
+    if report:
+        report_run(folder.path, verdict)
     return verdict

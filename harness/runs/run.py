@@ -191,6 +191,7 @@ def execute(
     *,
     keep: bool = False,
     refuse_logs: bool = True,
+    report: bool = True,
     live: Live | None = None,
     on_folder: Callable[[RunFolder], None] = lambda _: None,
 ) -> RunOutcome:
@@ -200,6 +201,7 @@ def execute(
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
         refuse_logs: Raise the last five errors below, instead of returning them as a `failure` like any other.
+        report: False leaves `report.html` to the caller.
         live: Called once the cluster has a leader, to inject the faults.
         on_folder: Called with the run's folder, as soon as that exists.
 
@@ -233,7 +235,7 @@ def execute(
                 failure = error
             finally:
                 folder.end()
-            return _conclude(run, failure, refuse_logs)
+            return _conclude(run, failure, refuse_logs, report)
 
 
 def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
@@ -276,7 +278,7 @@ def _abandon(folder: RunFolder, error: BaseException) -> NoReturn:
     raise error
 
 
-def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunOutcome:
+def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool, report: bool) -> RunOutcome:
     """Judge a run that has a history.  `error` is what ended it early."""
     failure = "" if error is None else _describe_error(error, run.folder)
     refusal = error if refuse_logs and isinstance(error, tuple(REFUSALS)) else None
@@ -285,7 +287,7 @@ def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunO
     if repair := run.repair():
         LOG.error("%s", repair)
     promises = () if run.live else run.plan.promises or ()  # those of a live cluster are in the test's process
-    verdict = write_verdict(run.folder, run.progress, failure, promises)
+    verdict = write_verdict(run.folder, run.progress, failure, promises, report=report)
     if refusal:
         raise refusal
     return RunOutcome(verdict, run.folder, failure, isinstance(error, KeyboardInterrupt), error, repair)

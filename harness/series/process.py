@@ -45,6 +45,7 @@ class _Request(msgspec.Struct):
     """What the child needs beside its plan: see `RunProcess`."""
 
     refuse_logs: bool
+    report: bool = True
     has_log: bool = True
     quiet: bool = False
     clock_start: float | None = None
@@ -72,6 +73,7 @@ class RunProcess(ChildProcess):
         *,
         display: Progress | None = None,
         refuse_logs: bool = True,
+        report: bool = True,
     ) -> None:
         """Start the run.  Raises OSError.
 
@@ -80,13 +82,14 @@ class RunProcess(ChildProcess):
             display: The child shares our standard error, and shows its progress as this display would.  With None,
                 everything goes to `log`.
             refuse_logs: See `harness.runs.run.execute`.
+            report: Likewise.
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
         if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
             plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
-        request = _Request(refuse_logs)
+        request = _Request(refuse_logs, report)
         if display is not None:
             request = replace(request, has_log=False, quiet=display.quiet, clock_start=display.clock_start)
         argv = ["run", str(folder), str(results.absolute()), msgspec.json.encode(request).decode()]
@@ -152,6 +155,7 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, _Endi
             results,
             progress,
             refuse_logs=request.refuse_logs,
+            report=request.report,
             on_folder=lambda created: files.write_atomically(folder / RUN_PATH, os.fsencode(created.path)),
         )
     known = outcome.error if isinstance(outcome.error, UsageError | HarnessError) else None
