@@ -207,14 +207,22 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """The schedule with all its times scaled from `lease_time_s` to this lease.  It stays if either is 0."""
         if not lease_s or self.lease_time_s in (0, lease_s):
             return self
-        scale = lease_s / self.lease_time_s
+        return msgspec.structs.replace(self._scaled(lease_s / self.lease_time_s), lease_time_s=lease_s)
+
+    def stretched(self, scale: float) -> Schedule:
+        """The schedule for timeouts that are `scale` times as long: its times, and the parameters that are times."""
+        faults = tuple(with_scaled_params(fault, scale) for fault in self.faults)
+        return msgspec.structs.replace(self, faults=faults, lease_time_s=round(self.lease_time_s * scale, 9))._scaled(
+            scale
+        )
+
+    def _scaled(self, scale: float) -> Schedule:
         faults = tuple(_scaled(fault, scale) for fault in self.faults)
         times = ("duration_s", "warm_up_s", "majority_at_s", "full_recovery_at_s", "limit_s")
         return msgspec.structs.replace(
             self,
             faults=faults,
             waited_s={name: round(waited_s * scale, 3) for name, waited_s in self.waited_s.items()},
-            lease_time_s=lease_s,
             **{name: round(getattr(self, name) * scale, 9) for name in times},
         )
 
@@ -322,6 +330,17 @@ def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
         when = fault.when and msgspec.structs.replace(fault.when, server=heirs.keep("", fault.when.server))
         rewritten.append(msgspec.structs.replace(fault, targets=heirs.keep(fault.id, fault.targets), when=when))
     return rewritten
+
+
+def with_scaled_params(fault: Fault, scale: float) -> Fault:
+    """The fault with its parameters in milliseconds multiplied, as far as their ranges allow."""
+    bounds = KINDS[fault.kind].params
+    times_ms = {
+        name: round(max(bounds[name].low, min(bounds[name].high, value * scale)))
+        for name, value in fault.params.items()
+        if name.endswith("_ms")
+    }
+    return msgspec.structs.replace(fault, params=fault.params | times_ms)
 
 
 def _scaled(fault: Fault, scale: float) -> Fault:

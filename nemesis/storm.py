@@ -51,7 +51,7 @@ from msgspec.structs import replace
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
-from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
 MIN_DURATION_S = 20.0
@@ -124,13 +124,7 @@ def sized(fault: Fault, timeout_s: float) -> Fault:
     >>> sized(Fault("f1", "reorder", 0, params={"percent": 5, "delay_ms": 100}), 15).params
     {'percent': 5, 'delay_ms': 1000}
     """
-    scale, bounds = timeout_s / TEMPLATE_DETECT_S, KINDS[fault.kind].params
-    times_ms = {
-        name: round(max(bounds[name].low, min(bounds[name].high, value * scale)))
-        for name, value in fault.params.items()
-        if name.endswith("_ms")
-    }
-    return replace(fault, params=fault.params | times_ms)
+    return with_scaled_params(fault, timeout_s / TEMPLATE_DETECT_S)
 
 
 def _in_order(templates: Iterable[FaultTemplate]) -> list[FaultTemplate]:

@@ -17,7 +17,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import Message, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import attach, custom, latency
+from onethrone.harness.plan import attach, custom, latency, speedup
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, registry
@@ -216,7 +216,7 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     profile, bug = system.profile(), plan.ensemble.bug
-    result = list(latency.problems(plan.nemesis, profile))
+    result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan)]
     if plan.ensemble.observers and not profile.features.observers:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.features.groups:

@@ -43,6 +43,7 @@ Repeat = Literal["conditions", "times"]
 HealAfter = Annotated[float, Meta(ge=1, le=DAY_S)]
 Latency = Annotated[float, Meta(ge=0.001, le=60)]
 Jitter = Annotated[float, Meta(ge=0, le=60)]
+Speedup = Annotated[float, Meta(ge=1, le=1000)]
 StrPath = str | PathLike[str]
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
@@ -71,6 +72,8 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """For the hosts, injectors and servers to be up."""
     collect_s: UpToADay = 60.0
     """For final reads, stopping, and fetching what the hosts hold."""
+    speedup: Speedup = 1.0
+    """The factor by which the system's timeouts are divided (`harness.plan.speedup`)."""
 
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -202,6 +205,14 @@ class RunOptions(TypedDict, total=False):
             "Default: 60 s, or longer for a system with slow elections (NATS: 300 s).",
             "60s",
             key="time.limit_s",
+        ),
+    ]
+    speedup: Annotated[
+        Speedup,
+        Flag(
+            "Divide the system's timeouts by N, for more elections in the same time. With a run's folder as "
+            "--schedule, its faults are stretched to match. Default: the plan's, or 1.",
+            key="time.speedup",
         ),
     ]
     seed: Annotated[Seed, Flag("Draw the schedule from this seed. Default: a new one.", key="seed")]

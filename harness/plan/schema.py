@@ -27,6 +27,7 @@ what cannot run.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -38,9 +39,13 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
-from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems import mixed, registry, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.nemesis.limits import Limits
+
+FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
+"""The least default length of a fast run: in seconds, and in times of failure detection.  Making its lab and judging it
+are then a small part of it, and it has no room for a long fault, during which nobody is elected."""
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -100,9 +105,19 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
     return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug)
 
 
+def own_settings(plan: Plan) -> SystemSettings:
+    """The system's settings as the user has them.  Raises UsageError if there is no such system."""
+    return plan.system_settings or registry.load(plan.system).Settings()
+
+
+def settings_of(plan: Plan) -> SystemSettings:
+    """The settings that the servers get: the user's own, with their timeouts divided by the speedup."""
+    return timeouts.divided(own_settings(plan), plan.time.speedup)
+
+
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     """The system under test, for this ensemble (by default the plan's).  Raises UsageError where there is none."""
-    return mixed.create(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
+    return mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble or ensemble_of(plan))
 
 
 def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
@@ -121,4 +136,9 @@ def usual_hosts(system: str, settings: SystemSettings | None) -> int:
 
 def time_limit_s(plan: Plan, system: System) -> float:
     """The length of a drawn schedule: the plan's, or else the system's default."""
-    return plan.time.limit_s or system.profile().timing.run_s
+    if plan.time.limit_s:
+        return plan.time.limit_s
+    profile = system.profile()
+    if plan.time.speedup == 1 or profile.lease:  # whose default counts in leases
+        return profile.timing.run_s
+    return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

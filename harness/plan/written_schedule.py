@@ -107,7 +107,11 @@ def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
 
 def as_file(data: ScheduleData, servers: int, seed: int, resources: ExitStack) -> Path:
     """The same schedule as a file, which exists until `resources` is closed."""
-    schedule = complete(data, servers, seed)
+    return temporary_file(complete(data, servers, seed), resources)
+
+
+def temporary_file(schedule: Schedule, resources: ExitStack) -> Path:
+    """The schedule as a file, which exists until `resources` is closed."""
     file = resources.enter_context(files.temporary_folder()) / FILE_NAME
     schedule.save(file)
     return file

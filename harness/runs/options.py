@@ -35,6 +35,7 @@ from onethrone.harness.plan import (
     checks,
     custom,
     guessed_release,
+    speedup,
     system_option,
     toml_document,
     trust,
@@ -77,9 +78,12 @@ def plan_of(
         hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
     trusted = source.trust._replace(granted=source.trust.granted or dry_run)
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
+    saved_speedup = plan.time.speedup
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = system_option.apply(plan, system) if system else plan
     plan = _checked(with_settings(plan, changes), source.plan or "")
+    if source.plan_file and plan.time.speedup != saved_speedup:
+        plan = _from_speed(saved_speedup, plan, options, resources)
     unloaded: list[Text] = []
     if not dry_run:
         if "@" not in system and not any(change.startswith("version=") for change in changes):
@@ -219,6 +223,18 @@ def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> p
             remedy=Message("Give a run with ", Option("schedule"), "."),
         )
     return overridden(plan, options | {"schedule": schedule} if schedule else options)
+
+
+def _from_speed(saved_speedup: float, plan: plans.Plan, options: Options, resources: ExitStack) -> plans.Plan:
+    """The plan, with the schedule and the time limit that came with it adapted from its earlier speedup."""
+    saved = plan.with_key(speedup.KEY, saved_speedup)
+    if options.get("time_limit_s") is None:
+        plan = speedup.at_speed(saved, plan.time.speedup)
+    if not plan.nemesis.schedule or (options.get("plan") and options.get("schedule")):
+        return plan
+    schedule = written_schedule.load(Path(plan.nemesis.schedule), plans.host_names(plan), plan.seed)
+    file = written_schedule.temporary_file(speedup.stretched(schedule, saved, plan.time.speedup), resources)
+    return plan.with_key("nemesis.schedule", str(file))
 
 
 def _with_keys(options: Options) -> dict[str, Any]:

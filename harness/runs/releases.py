@@ -23,7 +23,7 @@ from typing import Any
 
 from onethrone.harness import UsageError
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, settings_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.programs import HostPrograms
@@ -93,7 +93,7 @@ def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:
     by_host = {
         host: f"{notation.name_in(plan.hosts.systems.get(host, plan.system))}@{version}" for host in ensemble.nodes
     }
-    return mixed.create(plan.system, by_host, plan.system_settings, ensemble)
+    return mixed.create(plan.system, by_host, settings_of(plan), ensemble)
 
 
 def check_claims(system: System, release: Release) -> None:

@@ -19,7 +19,7 @@ from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import custom, generator, latency, written_schedule
+from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
 from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -387,6 +387,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
         value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
         value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
+    value = speedup.with_allowance(value, plan)
     stated = bounds | {"client_timeout_s": plan.workload.deadline_s}
     value = latency.with_latency(value, plan.nemesis, [name for name, bound_s in stated.items() if bound_s])
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had

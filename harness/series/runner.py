@@ -209,7 +209,8 @@ def program_of(plan: Plan) -> str:
     """The value of `RunRecord.program` for a run of this plan."""
     tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
     custom = () if plan.workload.is_default else (plan.workload.client,)
-    return hashlib.sha256(msgspec.json.encode(tested + custom)).hexdigest()[:16]
+    fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
+    return hashlib.sha256(msgspec.json.encode(tested + custom + fast)).hexdigest()[:16]
 
 
 def _length_s(plan: Plan) -> float:

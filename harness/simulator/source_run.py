@@ -24,7 +24,7 @@ from onethrone.harness.plan.generator import by_times, check_events
 from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import registry, timeouts
 from onethrone.harness.systems.onethrone_system import EVENT_LINES
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.formatting import join_names
@@ -205,7 +205,9 @@ def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
     differs from ours gets the default settings.
     """
     ensemble, servers = plan.ensemble, plan.system_settings
-    servers = servers if isinstance(servers, ZooKeeperSettings) else ZooKeeperSettings()
+    servers = timeouts.divided(
+        servers if isinstance(servers, ZooKeeperSettings) else ZooKeeperSettings(), plan.time.speedup
+    )
     ordered = sorted(plans.host_names(plan), key=lambda name: name in ensemble.observers)
     sid_of = {name: sid for sid, name in enumerate(ordered, 1)}
     return SimulatorSettings(

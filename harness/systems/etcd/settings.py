@@ -18,6 +18,7 @@ from onethrone.harness.systems.extra_options import (
     use,
 )
 from onethrone.harness.systems.interface import Port, SystemSettings
+from onethrone.harness.systems.timeouts import Timeout
 
 _RESERVED = {
     "heartbeat-interval": use("heartbeat_ms"),
@@ -41,8 +42,8 @@ _SCALAR = re.compile(
 class EtcdSettings(SystemSettings, frozen=True):
     """The settings of every server, with etcd's meanings and defaults."""
 
-    heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000)] = 100
-    election_ms: Annotated[int, Meta(gt=0, le=50_000)] = 1000
+    heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000), Timeout(shortest=10)] = 100
+    election_ms: Annotated[int, Meta(gt=0, le=50_000), Timeout(shortest=100)] = 1000
     pre_vote: bool | None = None
     """None: the default of the release, which is off in 3.4 and on from 3.5."""
     reads: Literal["linearizable", "serializable"] = "linearizable"

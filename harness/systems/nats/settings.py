@@ -20,6 +20,7 @@ from onethrone.harness.systems.extra_options import (
 )
 from onethrone.harness.systems.interface import Node, Port, SystemSettings
 from onethrone.harness.systems.nats import release
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER
 
 DATA = "data"
@@ -61,7 +62,8 @@ class NatsSettings(SystemSettings, frozen=True):
     streams: Annotated[int, Meta(gt=0, le=500)] = 24
     replicas: Annotated[int, Meta(ge=3, le=5)] = 3
     """Replicas of each stream.  The run needs at least as many hosts."""
-    ping_interval_s: Annotated[float, Meta(ge=0.001, le=3600)] = PING_INTERVAL_S
+    ping_interval_s: Annotated[float, Meta(ge=0.001, le=3600), Timeout(shortest=2.0)] = PING_INTERVAL_S
+    """The only timeout that is a setting: those of Raft are compiled in."""
     ping_max: Annotated[int, Meta(gt=0, le=1000)] = PING_MAX
     peer_port: Port = 6222
     client_port: Port = 4222

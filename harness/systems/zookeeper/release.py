@@ -29,6 +29,7 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.node import properties
 
@@ -89,10 +90,12 @@ _RESERVED_FLAGS = {
 class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True):
     """The settings of Apache ZooKeeper's servers.  The timeouts are those of its `zoo_sample.cfg`."""
 
-    tick_ms: Annotated[int, Meta(gt=0, le=60_000)] = 2000
+    tick_ms: Annotated[int, Meta(gt=0, le=60_000), Timeout(shortest=100)] = 2000
     init_limit: Annotated[int, Meta(gt=0, le=1000)] = 10
     sync_limit: Annotated[int, Meta(gt=0, le=1000)] = 5
-    max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000)] = NOTIFICATION_INTERVAL_MS
+    max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000), Timeout(shortest=200)] = (
+        NOTIFICATION_INTERVAL_MS
+    )
     jars: str = ""
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
     version: str = ""

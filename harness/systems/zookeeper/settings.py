@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from onethrone.harness.systems.interface import ClientSpec, Ensemble, Port, PromiseClaim, ServerPort, SystemSettings
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from onethrone.node.properties import escaped
 
@@ -18,10 +19,10 @@ PROTOCOL = "ZooKeeper's"
 class ZooKeeperSettings(SystemSettings, frozen=True):
     """The settings of every server, with ZooKeeper's meanings: limits are in ticks."""
 
-    tick_ms: Annotated[int, Meta(gt=0, le=60_000)] = 500
+    tick_ms: Annotated[int, Meta(gt=0, le=60_000), Timeout(shortest=50)] = 500
     init_limit: Annotated[int, Meta(gt=0, le=1000)] = 4
     sync_limit: Annotated[int, Meta(gt=0, le=1000)] = 2
-    max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000)] = 1000
+    max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000), Timeout(shortest=100)] = 1000
     reads: Literal["local", "sync"] = "local"
     """Whether clients call `sync` before each read.  A read may be stale either way."""
     quorum_port: Port = 2888
