@@ -74,6 +74,7 @@ from onethrone.harness.systems.reports import (
     StoredState,
     UnreadableLine,
 )
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
     ClientError,
     ClientNotStarted,
@@ -138,6 +139,7 @@ __all__ = [
     "Symptom",
     "System",
     "SystemSettings",
+    "Timeout",
     "Timestamp",
     "Timing",
     "UnreadableLine",

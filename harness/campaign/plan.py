@@ -55,6 +55,7 @@ from onethrone.harness.plan.options import (
     NemesisPlan,
     Probability,
     Seed,
+    Speedup,
     TimePlan,
     WorkloadPlan,
 )
@@ -77,8 +78,9 @@ PLAN = "campaign.toml"
 VALID, VIOLATION = "valid", "violation"
 """What a target may expect."""
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
-_A_NAME = "a name of at most 40 letters, digits, '.', '_' and '-'"
+NAME_MAX, SHARE_MAX = 40, 1000
+_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_MAX - 1}}}")
+_A_NAME = f"a name of at most {NAME_MAX} letters, digits, '.', '_' and '-'"
 LENGTH_MAX_S = 30 * 86_400
 COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
@@ -132,7 +134,7 @@ class Target(msgspec.Struct, frozen=True):
 
     name: str = "plain"
     """In a file that names its system, the default is the system's name."""
-    share: Annotated[int, Meta(ge=1, le=1000)] = 1
+    share: Annotated[int, Meta(ge=1, le=SHARE_MAX)] = 1
     """How often it runs, relative to the shares of other targets."""
     system: str = registry.DEFAULT
     system_settings: SystemSettings | None = None
@@ -148,6 +150,8 @@ class Target(msgspec.Struct, frozen=True):
     """Names of fault sets; empty is all of them.  Kinds that the system cannot have are left out of each."""
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
     """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
+    speedup: Speedup | None = None
+    """The factor by which its timeouts are divided.  None: 1, and a new campaign adds a fast twin (`fast_targets`)."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     promises: tuple[str, ...] | None = None
@@ -162,6 +166,11 @@ class Target(msgspec.Struct, frozen=True):
     def has_custom_code(self) -> bool:
         """Whether it has promises or a workload that the simulator cannot run."""
         return bool(self.promises) or not self.workload.is_default
+
+    @property
+    def is_fast(self) -> bool:
+        """Whether its timeouts are shorter than the user's own."""
+        return (self.speedup or 1) > 1
 
     @property
     def system_name(self) -> str:
@@ -335,7 +344,7 @@ def load(
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
-    return from_document(document, path, limit_is_option="time" in (changes or {}))
+    return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
 
 
 def from_document(document: Document, path: Path | None = None, *, limit_is_option: bool = False) -> CampaignPlan:
@@ -464,7 +473,9 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         system_settings=target.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=target.systems),
         ensemble=target.ensemble,
-        time=msgspec.structs.replace(plan.time, limit_s=target.limit_s or plan.time.limit_s),
+        time=msgspec.structs.replace(
+            plan.time, limit_s=target.limit_s or plan.time.limit_s, speedup=target.speedup or 1.0
+        ),
         nemesis=NemesisPlan(
             heal_after_s=plan.heal_after_s,
             triggers=plan.triggers,
@@ -565,7 +576,7 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
 def _fitted(plan: CampaignPlan, target: Target) -> Target:
     """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
     run = any_run(plan, target)
-    if run is None or run.time.limit_s or registry.is_lease(target.system):  # whose default counts in leases
+    if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):  # theirs are long enough
         return target
     system = system_of(run)
     recovery_s = generator.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))

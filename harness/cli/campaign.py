@@ -8,7 +8,7 @@ import os
 import random
 import shlex
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import forecast, journal, terminal
+from onethrone.harness.campaign import fast_targets, forecast, journal, terminal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
@@ -37,7 +37,7 @@ from onethrone.harness.cli.options import (
     flags,
     with_system,
 )
-from onethrone.harness.common import durations, exit_codes
+from onethrone.harness.common import durations, exit_codes, provenance, toml
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
@@ -90,10 +90,11 @@ class _Options:
     def plan_keys(self) -> Document:
         """The keys of a plan that the options set, except for its targets."""
         hosts = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
+        time = {"limit_s": self.of_run.get("time_limit_s"), "speedup": self.of_run.get("speedup")}
         keys = {
             "seed": self.of_run.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
-            "time": {"limit_s": self.of_run["time_limit_s"]} if "time_limit_s" in self.of_run else None,
+            "time": {key: value for key, value in time.items() if value} or None,
             "hosts": {key: value for key, value in hosts.items() if value} or None,
         }
         return {key: value for key, value in keys.items() if value is not None}
@@ -125,6 +126,8 @@ class _Options:
     "ssh_config",
     *SAFETY,
     time_limit_s="Length of each run on hosts. Default: 60 s, or longer if the system's bounds need it.",
+    speedup="Divide the system's timeouts by N for four fifths of the time. 1: only your own settings. Default: as "
+    "much as the system allows.",
     seed="The first seed. Default: the plan's, or with --system a new one.",
 )
 @click.option("--dry-run", is_flag=True, help="Print what would run, and about how often. Do nothing.")
@@ -191,15 +194,18 @@ def _check_hosts(options: _Options) -> None:
 
 def _start(options: _Options) -> int:
     plan = plans.with_limits(_new_plan(options), limits_of(options.of_run))
+    plan, speeds = fast_targets.expanded(plan, _speedup(plan, options))
     expected = forecast.forecast(plan, plan.length_s)
     forecast.refuse_if_too_short(expected)
     if options.dry_run:
-        return _print_forecast(expected, options.as_json)
+        return _print_forecast(expected, options.as_json, speeds)
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
+    for line in speeds:
+        progress.log(line)
     for target in expected.targets:
         if target.hosts:
             progress.log(forecast.summary(target))
@@ -208,6 +214,14 @@ def _start(options: _Options) -> int:
             plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options)
+
+
+def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
+    """The speedup that the options or the plan's file give, if any.  The plan of an earlier campaign is complete."""
+    if options.systems or "speedup" in options.of_run:
+        return options.of_run.get("speedup")
+    path = options.path or DEFAULT
+    return plan.time.speedup if provenance.in_run(path) or "speedup" in toml.read(path).get("time", {}) else None
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
@@ -233,8 +247,9 @@ def _resume(options: _Options) -> int:
     return _run_session(folder, plan, length_s, True, options)
 
 
-def _print_forecast(expected: forecast.Forecast, as_json: bool) -> int:
-    click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(forecast.describe(expected)))
+def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
+    lines = [*forecast.describe(expected), *speeds]
+    click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(lines))
     return exit_codes.VALID
 
 
@@ -398,6 +413,7 @@ def _init(options: _Options) -> int:
             options = dataclasses.replace(options, systems=(_keep_beside(options.systems[0], path),))
         document = _document(options)
         plan = plans.from_document(document, limit_is_option="time_limit_s" in options.of_run)
+        plan, _ = fast_targets.expanded(plan, _speedup(plan, options))
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
         text = short_plan(document, str(path))
     try:

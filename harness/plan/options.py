@@ -111,7 +111,7 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
     """Operations a second, of all clients together.  None: it depends on the clients (`ClientSpec.lightweight`)."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
-    """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
+    """A worker gives up on an operation without an answer after this long.  None: after 2 s; in a fast run, 1 s."""
     client: str | None = None
     """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
 

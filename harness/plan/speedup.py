@@ -8,7 +8,7 @@ The rules:
 1.  TCP's back-off, a disk and the start of a process do not scale.  So the bound of `convergence` gets an allowance.
 2.  At another speed, a schedule is stretched as much as the system's time of failure detection.  That may be less than
     the speedup: the election timeout of NATS is no setting.
-3.  Clients write at their usual rate, because the CPU limits how many labs a machine carries.
+3.  Clients give up sooner, but never in less than a second.  They keep their rate, because the CPU is what is scarce.
 
 Example: with `--speedup 10`, etcd's election timeout is 100 ms.  Its bound of 11 s becomes 2 s, plus 2.7 s of
 allowance.  `--speedup 1` on that run's folder turns a pause of 0.3 s into one of 3 s.
@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from onethrone.checker.schema import CLIENT_TIMEOUT_S
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, settings_of, system_of
@@ -28,6 +29,7 @@ from onethrone.nemesis.schedule import Schedule
 KEY = "time.speedup"
 ALLOWANCE_S = 3.0
 """The most that a speedup adds to a bound.  After a cut of 3 s, TCP stays silent for up to 3.2 s more."""
+CLIENT_TIMEOUT_MIN_S = 1.0
 
 
 def fastest(plan: Plan) -> float:
@@ -80,6 +82,12 @@ def stretched(schedule: Schedule, plan: Plan, speedup: float) -> Schedule:
 def _stretch(plan: Plan, speedup: float) -> float:
     old, new = (system_of(each).profile().timing.detect_s for each in (plan, plan.with_key(KEY, speedup)))
     return new / old
+
+
+def client_timeout_s(plan: Plan) -> float:
+    """How long a client waits for an answer (rule 3)."""
+    usual_s = CLIENT_TIMEOUT_S if plan.time.speedup == 1 else round(CLIENT_TIMEOUT_S / _stretch(plan, 1.0), 3)
+    return plan.workload.deadline_s or max(CLIENT_TIMEOUT_MIN_S, usual_s)
 
 
 def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:

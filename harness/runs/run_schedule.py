@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
+from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
@@ -381,7 +381,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if plan.workload.custom_client:
         value["workload"] = plan.workload.custom_client
     if plan.workload.is_default and profile.clients is not None:
-        value["client_timeout_s"] = plan.workload.deadline_s or CLIENT_TIMEOUT_S
+        value["client_timeout_s"] = speedup.client_timeout_s(plan)
     if not plan.workload.is_default:
         of_clients = client_promises()
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]

@@ -31,7 +31,7 @@ from onethrone.harness.systems.interface import SystemSettings
 Settings = TypeVar("Settings", bound=SystemSettings)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)  # `Annotated` caches equal marks, and 1 must differ from 1.0
 class Timeout:
     """Marks a setting that `--speedup` divides, as in `election_ms: Annotated[int, Timeout(shortest=100)] = 1000`.
 

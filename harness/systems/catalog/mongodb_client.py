@@ -63,10 +63,11 @@ def initiate(timeout_s: str, *members: str) -> None:
     for member in members:
         connect(member).admin.command("ping")  # waits until it listens
     if "setName" not in server.admin.command("hello"):
+        timeout_ms = round(float(timeout_s) * 1000)
         config = {
             "_id": "rs",
             "members": [{"_id": index, "host": member} for index, member in enumerate(members)],
-            "settings": {"electionTimeoutMillis": round(float(timeout_s) * 1000)},
+            "settings": {"electionTimeoutMillis": timeout_ms, "heartbeatIntervalMillis": min(2000, timeout_ms // 5)},
         }
         server.admin.command("replSetInitiate", config)
 

@@ -8,7 +8,7 @@
 
 The rules:
 
-1.  `[settings]`, `[files]`, `[programs]`, `[events]` and placeholders work as in any TOML system.
+1.  Settings and their timeouts, `[files]`, `[programs]`, `[events]` and placeholders work as in any TOML system.
 2.  All mistakes are reported together, each with its line.  A key for servers is one: a candidate is no server.
 3.  A store is an installed system or a file, never MODULE:CLASS.  So reading the file runs nobody's code.
 4.  A store's file travels with the copies of this file, as `thing.files/@store/NAME.toml`.
@@ -107,6 +107,7 @@ class LeaseFile(msgspec.Struct, frozen=True):
     boot_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
     """Maximum seconds from the start of the candidates to the first act."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
     files: dict[str, Any] = msgspec.field(default_factory=dict)
     peers: PeersTable = PeersTable()
@@ -154,6 +155,7 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     yield from schema.file_clashes(file.files)
     yield from schema.null_characters({"": file, "probe": file.probe})
     yield from schema.name_problems(file.name)
+    yield from schema.timeout_problems(file.shortest_timeouts, file.settings)
     if isinstance(document.get("start", ""), str) and not file.start.strip():
         yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
     if problem := count_problem(file.store, file.stores):

@@ -2,7 +2,8 @@
 
 Small scripts go under `[files]`, so that a run's folder and its pack carry them.  Builds, folders and whatever may be
 a secret are uploads, which no pack carries; `start` links them into the working directory.  The first package of
-`--pypi` gets the setting `version`, for `bisect`.
+`--pypi` gets the setting `version`, for `bisect`.  `--lease-time` is a timeout that `--speedup` may divide only if the
+command or one of its scripts names `ONETHRONE_LEASE_S`.  Any other candidate may have a lease time of its own.
 
 >>> from pathlib import Path
 >>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
@@ -13,12 +14,13 @@ a secret are uploads, which no pack carries; `start` links them into the working
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import itertools
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import TypeVar
 
@@ -64,18 +66,28 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     uploads = {_label(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
     links = [_link(label, name) for label, (name, _) in uploads.items()]
     packages, version = _packages(options.pypi)
+    store = checked_store(options, folder)
+    is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
     keys = {
         "name": _name(needs.paths, start),
-        "store": checked_store(options, folder),
+        "store": store,
         "stores": options.stores,
         "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
         "settings": version | ({"lease_s": options.lease_s} if options.lease_s else {}),
+        "shortest_timeouts": is_timeout and {"lease_s": stores.create(store, Ensemble({})).table.shortest_lease_s},
         "lease": options.lease_s and {"duration_s": "{lease_s}"},
         "probe": probe and {"command": probe},
         "files": {name: {"from": str(path)} for name, path in scripts.items()},
         "programs": packages | {label: {"upload": str(path)} for label, (_, path) in uploads.items()},
     }
     return {key: value for key, value in keys.items() if value}
+
+
+def _reads_lease_time(start: str, scripts: Iterable[Path]) -> bool:
+    name = "ONETHRONE_LEASE_S"
+    with contextlib.suppress(OSError):  # the file's check names a script that cannot be read
+        return name in start or "{lease_s}" in start or any(name.encode() in path.read_bytes() for path in scripts)
+    return False
 
 
 def checked_store(options: CandidateOptions, folder: Path) -> str:

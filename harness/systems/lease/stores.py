@@ -49,8 +49,10 @@ _PLUG_INS = {
     "zookeeper": AsStoreTable(
         settings={"tick_ms": 500, "init_limit": 10, "sync_limit": 4, "max_notification_interval_ms": 1000}
     ),
-    # The shortest lease is 2 s.  This is the newest release on conda-forge, so the hosts need nothing.
-    "etcd": AsStoreTable(settings={"version": "3.4.16", "pre_vote": True}, env={"ETCDCTL_ENDPOINTS": "{urls}"}),
+    # This is the newest release on conda-forge, so the hosts need nothing.
+    "etcd": AsStoreTable(
+        settings={"version": "3.4.16", "pre_vote": True}, shortest_lease_s=2, env={"ETCDCTL_ENDPOINTS": "{urls}"}
+    ),
 }
 _DESCRIPTIONS = {
     "zookeeper": "Apache ZooKeeper, as installed on the hosts (Debian: zookeeper).",

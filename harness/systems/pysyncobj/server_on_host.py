@@ -205,7 +205,7 @@ def main() -> None:
     threading.Thread(target=port.serve_forever, daemon=True).start()
     while not stop.is_set():
         try:
-            registers.doTick(STEP_S)
+            registers.doTick(min(STEP_S, conf.appendEntriesPeriod))
         except Exception:  # the library's own thread does the same
             logging.exception("a step failed")
             select.select([], [], [], STEP_S)  # a clock that is ahead would prolong `time.sleep`

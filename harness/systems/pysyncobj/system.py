@@ -39,6 +39,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.json_lines import JsonLinesClients
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
@@ -62,7 +63,9 @@ _RESERVED = {
     **dict.fromkeys(("autoTick*", "bindAddress", "journalFile", "fullDumpFile"), SET_BY_RUN),
 }
 
-Seconds = Annotated[float, Meta(gt=0, le=600)]
+Seconds = Annotated[float, Meta(gt=0, le=600), Timeout(shortest=0.08)]
+HEARTBEAT_S = 0.1
+"""The library's `appendEntriesPeriod`.  It refuses an election timeout of three such periods or less."""
 
 
 class PySyncObjSettings(SystemSettings, frozen=True):
@@ -89,8 +92,8 @@ class PySyncObjSettings(SystemSettings, frozen=True):
             problems = extra_options.option_problems("config", self.options, _RESERVED)
         except (ValueError, TypeError, RecursionError):
             problems = ["config: write one option on each line, as in logCompactionMinEntries = 100"]
-        if not 0.3 < self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
-            problems.append("raft_min_timeout_s has to be above 0.3, and less than raft_max_timeout_s, at most 3.5")
+        if not self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
+            problems.append("raft_min_timeout_s has to be less than raft_max_timeout_s, which is at most 3.5")
         if self.peer_port == self.client_port:
             problems.append("client_port is the same as peer_port")
         return problems
@@ -163,10 +166,13 @@ class PySyncObj:
         settings = self._settings
         if unknown := [option for option in settings.options if option not in release.option_names(settings.version)]:
             raise UsageError(f"pysyncobj {settings.version} has no option {unknown[0]}", where="config")
+        heartbeat = {"appendEntriesPeriod": min(HEARTBEAT_S, settings.raft_min_timeout_s / 4)}
         config = {
             "name": self._identity(host),
             "peers": [self._identity(peer) for peer in self._nodes if peer != host],
             "client_port": settings.client_port,
-            "options": {option: getattr(settings, name) for option, name in _TIMEOUTS.items()} | settings.options,
+            "options": heartbeat
+            | {option: getattr(settings, name) for option, name in _TIMEOUTS.items()}
+            | settings.options,
         }
         return json.dumps(config, indent=1).encode()

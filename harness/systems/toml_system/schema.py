@@ -172,6 +172,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.clients is not None:
         yield from _client_problems(system.clients)
     yield from name_problems(system.name)
+    yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
@@ -204,6 +205,16 @@ def _data_problems(system: SystemFile) -> Iterator[Problem]:
 def name_problems(name: str) -> Iterator[Problem]:
     if not NAME.fullmatch(name):
         yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {name!r}")
+
+
+def timeout_problems(shortest_timeouts: Mapping[str, Any], settings: Mapping[str, Any]) -> Iterator[Problem]:
+    """What is wrong with the table `shortest_timeouts`."""
+    for name, shortest in shortest_timeouts.items():
+        if type(settings.get(name)) not in (int, float):
+            yield Problem("shortest_timeouts", name, "needs a number of that name in [settings]")
+        elif type(shortest) not in (int, type(settings[name])) or not 0 < shortest < 1e9:
+            number = "a whole number" if type(settings[name]) is int else "a number"
+            yield Problem("shortest_timeouts", name, f"needs {number} above 0, not {toml.describe_value(shortest)}")
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:

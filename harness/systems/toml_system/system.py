@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
-from typing import Any, Protocol, TypeVar
+from typing import Annotated, Any, Protocol, TypeVar
 
 import msgspec
 
@@ -32,6 +32,7 @@ from onethrone.harness.systems.interface import (
     Timing,
 )
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
@@ -56,7 +57,7 @@ def load_class(path: Path) -> type[System]:
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
-    settings_type = settings_class(file.name, file.settings)
+    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts)
     # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
 
@@ -94,9 +95,11 @@ def load_class(path: Path) -> type[System]:
     return WithReleases if programs.versioned(document, path, file.settings) else FromFile
 
 
-def settings_class(system: str, defaults: Mapping[str, Any]) -> type[msgspec.Struct]:
-    """The `Settings` of a file with this name and this table `[settings]`."""
-    fields = [(name, type(default), default) for name, default in defaults.items()]
+def settings_class(system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float]) -> type[msgspec.Struct]:
+    """The `Settings` of a file with this name, and these tables `settings` and `shortest_timeouts`."""
+    hints: dict[str, Any] = {name: type(default) for name, default in defaults.items()}
+    hints |= {name: Annotated[hints[name], Timeout(shortest)] for name, shortest in timeouts.items()}
+    fields = [(name, hints[name], default) for name, default in defaults.items()]
     return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace={"SYSTEM": system})
 
 

@@ -152,6 +152,8 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     """True if each candidate gets the address of one server, rather than of all."""
     lease_s: Annotated[float, Meta(gt=0, le=3600)] = 10.0
     """The usual duration of a lease."""
+    shortest_lease_s: Annotated[int, Meta(ge=1, le=3600)] = 1
+    """`--speedup` does not make the lease of a `--candidate` shorter than this."""
     takeover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
     takeover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
     """The default bound of `takeover` is `takeover_leases` leases and this margin."""
@@ -220,6 +222,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Gray faults under which it is known to lose its leader, or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run sets it."""
+    shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The settings that `--speedup` divides, each with its shortest value (`harness.systems.timeouts`)."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
     """Each `Program` that the commands need on the hosts, by name."""
     files: dict[str, Any] = msgspec.field(default_factory=dict)
