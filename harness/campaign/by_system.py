@@ -153,7 +153,6 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
         target: f"{system} with the planted bug {bugs[target]}" if bugs.get(target) else system
         for target, system in systems.items()
     }
-    labels |= {t.name: f"{labels[t.name]}, timeouts ÷ {t.speedup:g}" for t in plan.targets if t.is_fast}
     uses = Counter(labels.values())
     return {target: label if uses[label] == 1 else f"{label} ({target})" for target, label in labels.items()}
 

@@ -140,6 +140,7 @@ class _Key(NamedTuple):
 
     system: str
     bug: str
+    is_fast: bool
     target: str
     backend: str
 
@@ -163,7 +164,11 @@ class _Campaign:
         self._results = results.read(folder)
         self.plan, totals, self.verdict = self._results.plan, self._results.totals, self._results.verdict
         self.programs = {
-            target.name: (PurePath(target.system_name).name, totals.planted.get(target.name, target.ensemble.bug))
+            target.name: (
+                PurePath(target.system_name).name,
+                totals.planted.get(target.name, target.ensemble.bug),
+                target.is_fast,
+            )
             for target in self.plan.targets
         }
         for _, target, _ in totals.by_target:
@@ -171,7 +176,7 @@ class _Campaign:
                 message = f"the campaign ran the target {target!r}, which this plan does not have"
                 raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
-    def sides(self, ambiguous: set[tuple[str, str]], *, by_code: bool) -> dict[_Key, _Side]:
+    def sides(self, ambiguous: set[tuple[str, str, bool]], *, by_code: bool) -> dict[_Key, _Side]:
         """The systems that had a run with a verdict."""
         sides = {}
         for system in self.verdict.systems:
@@ -203,9 +208,9 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
     failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
     alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
-    had_failed = {key[:3] for key, side in earlier.items() if side.failures}  # on either backend
+    had_failed = {key[:-1] for key, side in earlier.items() if side.failures}  # on either backend
     systems = [
-        _system(key, *pair, failure_alpha if key[:3] in had_failed else math.inf, alpha) for key, pair in pairs.items()
+        _system(key, *pair, failure_alpha if key[:-1] in had_failed else math.inf, alpha) for key, pair in pairs.items()
     ]
     systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
     doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]

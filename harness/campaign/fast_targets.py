@@ -52,7 +52,9 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.refuse(f"target {target.name}", checks.problems(fast))
         name = _free_name(target, [*plan.targets, *twins.values()])
-        twins[target.name] = replace(target, name=name, on=(HOSTS,), limit_s=None, speedup=fast.time.speedup)
+        twins[target.name] = replace(
+            target, name=name, on=(HOSTS,), limit_s=None, speedup=fast.time.speedup, twin_of=target.name
+        )
         notices.append(f"{name} has the timeouts divided by {fast.time.speedup:g}: {speedup.changes(fast)}")
     if not twins:
         return plan, notices

@@ -91,9 +91,9 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
 
     Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
     """
-    errors = []
+    errors, with_twin = [], {target.twin_of for target in plan.targets}
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
-        for target in plan.targets:
+        for target in (target for target in plan.targets if target.name not in with_twin):  # the twin stands for both
             if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:

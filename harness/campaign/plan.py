@@ -152,6 +152,8 @@ class Target(msgspec.Struct, frozen=True):
     """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
     speedup: Speedup | None = None
     """The factor by which its timeouts are divided.  None: 1, and a new campaign adds a fast twin (`fast_targets`)."""
+    twin_of: str | None = None
+    """For a fast twin, the name of its original.  A short campaign lacks that target."""
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     promises: tuple[str, ...] | None = None

@@ -1,0 +1,129 @@
+"""Fast runs (the rules of harness/plan/speedup.py and harness/systems/timeouts.py)."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan import checks, speedup
+from onethrone.harness.plan.attach import AttachPlan
+from onethrone.harness.plan.file import save
+from onethrone.harness.plan.options import BoundsPlan, Options
+from onethrone.harness.plan.schema import Plan, ensemble_of, settings_of, system_of
+from onethrone.harness.runs import releases, run_schedule
+from onethrone.harness.runs.options import plan_of
+from onethrone.harness.simulator.source_run import settings_from_plan
+from onethrone.harness.systems import registry
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from tests.support.paths import ROOT
+
+LEASES = ROOT / "examples" / "leases"
+THING = """
+start = "exec thing --timeout {election_ms} --retry {retry_s}"
+detect_s = "{2 * election_ms}ms"
+patterns = { leads = "leading (?P<epoch>.+)" }
+settings = { election_ms = 1000, retry_s = 2, port = 7000, mode = "a" }
+"""
+
+
+def planned(**options: Any) -> Plan:
+    given: Options = {"system": "etcd", **options}  # type: ignore[typeddict-item]
+    with ExitStack() as resources:
+        return plan_of(given, resources, dry_run=True)[0]
+
+
+def run_op(plan: Plan) -> dict[str, Any]:
+    return run_schedule.run_op_value(plan, system_of(plan), ensemble_of(plan))
+
+
+def thing(folder: Path, timeouts: str) -> str:
+    (folder / "thing.toml").write_text(f"{THING}shortest_timeouts = {{ {timeouts} }}\n")
+    return str(folder / "thing.toml")
+
+
+def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None:
+    plan = planned(settings={"election_ms": 2000}, speedup=10)
+    assert {"--election-timeout=200", "--heartbeat-interval=10"} <= {*system_of(plan).server("n1").argv}
+    assert releases.system_at(plan, ensemble_of(plan), "3.5.9").profile().settings["election_ms"] == 200
+    assert "election_ms = 2000\n" in plan.to_toml()
+    assert plan.time.limit_s == 40
+
+
+def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
+    plan = planned(speedup=10)
+    fast = run_op(plan)
+    assert fast["bounds"] | {"convergence_s": 4.7, "boot_s": 30, "detection_s": 0.1} == fast["bounds"]
+    assert fast["why"]["convergence"].endswith(", plus 2.7 s for TCP and the disk")
+    assert fast["client_timeout_s"] == 1
+    assert run_op(plan.replace(bounds=BoundsPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
+
+
+@pytest.mark.parametrize("system", [*registry.names(), "zookeeper,n3=onethrone", *map(str, LEASES.glob("k*ed.toml"))])
+def test_every_system_runs_at_its_fastest_and_within_its_own_bounds(system: str) -> None:
+    own = planned(system=system)
+    fast = checks.check(own.with_key(speedup.KEY, speedup.fastest(own)), "")
+    assert (fast.time.speedup > 1) == (system not in ("nomad", "redis-sentinel"))
+    bounds = run_op(fast)["bounds"]
+    assert all(bounds[name] <= bound_s for name, bound_s in run_op(own)["bounds"].items())
+
+
+def test_the_simulator_repeats_a_fast_run_at_its_speed() -> None:
+    assert settings_from_plan(planned(system="onethrone", speedup=5)).tick_ms == 100
+
+
+def test_a_speedup_that_the_system_does_not_allow_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="election_ms is 500, and cannot be less than 100; use at most 5"):
+        planned(settings={"election_ms": 500}, speedup=6)
+    with pytest.raises(UsageError, match="does not say which of its settings are timeouts"):
+        planned(system=thing(tmp_path, ""), speedup=2)
+    attached = planned(speedup=2).replace(attach=AttachPlan(unit="etcd"))
+    assert "takes servers as they are" in str(*speedup.problems(attached))
+
+
+def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) -> None:
+    plan = planned(system=thing(tmp_path, "election_ms = 100, retry_s = 0.25"), speedup=3)
+    assert system_of(plan).server("n1").shell_commands["start"] == "exec thing --timeout 333 --retry 0.666667"
+    assert speedup.fastest(plan) == 8
+    assert system_of(planned(system=str(LEASES / "kubernetes.toml"), speedup=1.5)).profile().lease_time_s == 3
+
+
+@pytest.mark.parametrize("entry", ["mode = 1", "other = 1", "election_ms = 0", "election_ms = 0.5", 'retry_s = "1s"'])
+def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
+    with pytest.raises(UsageError, match=rf"\[shortest_timeouts\] {entry.split(maxsplit=1)[0]}: needs"):
+        planned(system=thing(tmp_path, entry))
+
+
+def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path) -> None:
+    script = tmp_path / "app.py"
+    options: Options = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
+    script.write_text("LEASE_S = 10")
+    with ExitStack() as resources:
+        with pytest.raises(UsageError, match="do not take their lease time from a timeout"):
+            plan_of(options, resources, dry_run=True)
+        script.write_text("LEASE_S = os.environ['ONETHRONE_LEASE_S']")
+        plan, _ = plan_of(options, resources, dry_run=True)
+        assert (system_of(plan).profile().lease_time_s, speedup.fastest(plan)) == (2, 5)
+
+
+@pytest.mark.parametrize(
+    ("system", "again", "stretch"), [("etcd", {}, 1), ("etcd", {"speedup": 1}, 10), ("nats", {"speedup": 1}, 1)]
+)
+def test_a_runs_faults_stretch_as_its_failure_detection_does(
+    tmp_path: Path, system: str, again: Options, stretch: int
+) -> None:
+    fast = planned(system=system, speedup=10)
+    save(fast, tmp_path / "plan.toml")
+    delay = Fault("f1", "delay", 1.0, 0.5, "leader", "isolate", {"delay_ms": 20, "jitter_ms": 0})
+    Schedule.storm_only([delay], servers=3, end_s=2.0).save(tmp_path / "schedule.json")
+    with ExitStack() as resources:
+        plan, _ = plan_of(again | {"schedule": tmp_path}, resources, dry_run=True)
+        schedule, _ = run_schedule.load_schedule(plan)
+    assert schedule is not None
+    (fault,) = schedule.faults
+    assert (fault.at_s, fault.for_s, fault.params["delay_ms"]) == (stretch, stretch / 2, 20 * stretch)
+    assert (settings_of(plan) == settings_of(fast)) == (not again)
