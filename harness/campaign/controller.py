@@ -1,7 +1,8 @@
 """The controller of a campaign: assigns jobs, stops children that hang, counts results, and watches the disk.
 
-A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is each simulator process. The controller
-polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
+A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is each simulator process. An ensemble
+that is made on this machine is many workers, of which as many work as there is room for (`harness.series.pool`). The
+controller polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
 
 A run on hosts takes two children: the run itself (a `RunProcess`), and then its judge, which also handles a run that
 hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
@@ -17,7 +18,8 @@ The rules:
     stopped, and the reserved space (`BALLAST`) is released for the last entries of the journal.
 4.  Every target gets its first run before anything is repeated. After that, no run starts that would not finish in
     time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
-5.  A run that is unknown because of its hosts is repeated once, with the same seed. The repeat counts instead.
+5.  A run that is unknown because of its hosts is repeated, with the same seed. The repeat counts instead.
+6.  A run that the campaign aborted counts for nothing, and is the first that the next session runs.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ import contextlib
 import os
 import shutil
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -40,7 +43,8 @@ from onethrone.harness.campaign.batch import BatchDeadlines, abandon
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, local_ensembles, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.rotation import targets_on
 from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
@@ -49,6 +53,7 @@ from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
+from onethrone.harness.series.pool import Pool
 from onethrone.harness.series.process import RunProcess
 
 POLL_S = 0.1
@@ -66,27 +71,37 @@ JUDGE_OUT = "judge.out"
 
 
 @dataclass
+class EnsembleState:
+    """What the workers of one ensemble share."""
+
+    took_s: dict[str, float] = field(default_factory=dict)
+    """By target, how long its last run or batch took here."""
+    shrinking_s: float = 0.0
+    """The time that all shrinks on these hosts took in this session."""
+    out_of_time: bool = False
+    """No further run would finish in time."""
+    backoff_until: float = 0.0
+    failures_in_a_row: int = 0
+    """Number of consecutive runs in which the harness failed."""
+
+
+@dataclass
 class Worker:
     """Runs one job at a time."""
 
     name: str
     kind: str
     """Its jobs: "hosts", "simulate", or "follow" (only follow-ups, in a plan that simulates nothing)."""
+    shared: EnsembleState = field(default_factory=EnsembleState)
+    pool: Pool | None = None
+    """The room that it shares with others, if its hosts are made on this machine."""
     child: ChildProcess | None = None
     deadlines: BatchDeadlines | None = None
     pending: PendingJob | None = None
     judging: bool = False
     started_at: float = 0.0
-    took_s: dict[str, float] = field(default_factory=dict)
-    """By target, how long its last run or batch took here."""
     budget_s: float = 0.0
-    shrinking_s: float = 0.0
-    """The time that its present shrink on hosts may take, and the time that all of them took in this session."""
-    out_of_time: bool = False
-    """Its next run would not finish in time."""
-    backoff_until: float = 0.0
-    failures_in_a_row: int = 0
-    """Number of consecutive runs in which the harness failed."""
+    """The time that its present shrink on hosts may take."""
     tries: int = 0
     progress_bytes: int = -1
     """Size of `seeds.jsonl` when its batch was last started."""
@@ -116,7 +131,7 @@ class Controller:
         self._heartbeat_at = self._status_at = 0.0
         self._report: ChildProcess | None = None
         self._report_at = time.monotonic() + plan.report_s
-        self.workers = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
+        self.workers = _workers_on_hosts(plan)
         self.workers += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
         if not plan.simulator.processes:
             self.workers.append(Worker(SIMULATOR, "follow"))
@@ -158,8 +173,7 @@ class Controller:
         for worker in self.workers:
             if worker.child is not None:
                 self._poll_child(worker)
-            if worker.child is None:
-                self._assign(worker)
+        self._assign_all()
         self._write_report()
         self._notifier.poll()
         self._show_status()
@@ -183,8 +197,8 @@ class Controller:
         """Seconds until the worker is likely to be done.  On hosts, that is when no further run fits."""
         job = worker.pending.job if worker.pending else None
         if job is None or job.kind != "hosts":
-            return 0.0 if worker.kind == "follow" or worker.out_of_time else self._left_s()
-        run_s = worker.took_s.get(job.target) or self._run_lengths_s[job.target] + OVERHEAD_S
+            return 0.0 if worker.kind == "follow" or worker.shared.out_of_time else self._left_s()
+        run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s[job.target] + OVERHEAD_S
         rest_s = max(0.0, worker.started_at + run_s - time.monotonic())
         return rest_s if self._left_s() - rest_s < run_s else self._left_s()
 
@@ -236,15 +250,26 @@ class Controller:
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
+    def _assign_all(self) -> None:
+        """Give a job to each idle worker that has room.  Those that have waited longest go first."""
+        running = Counter(worker.pool for worker in self.workers if worker.child is not None)
+        idle = [worker for worker in self.workers if worker.child is None]
+        for worker in sorted(idle, key=lambda each: each.started_at):
+            if worker.pool is None or worker.pool.has_room(running[worker.pool]):
+                self._assign(worker)
+                if worker.pool is not None and worker.child is not None:
+                    running[worker.pool] += 1
+                    worker.pool.started()
+
     def _assign(self, worker: Worker) -> None:
         now = time.monotonic()
         waiting = next((pending for pending in self.state.waiting if self._is_ready(pending, worker, now)), None)
         if waiting is not None:
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
-        elif not self._stop_reason and now >= worker.backoff_until and worker.kind != "follow":
+        elif not self._stop_reason and now >= worker.shared.backoff_until and worker.kind != "follow":
             shrinks = [each for each in self._waiting_shrinks() if each.job.worker == worker.name]
-            if shrinks and not self.state.in_first_round(worker.name):
+            if shrinks and not self.state.in_first_round(worker.name) and not self._is_shrinking(worker.name):
                 self._start_shrinking(worker, shrinks)
             else:
                 self._start_next_run(worker)
@@ -252,12 +277,18 @@ class Controller:
     def _waiting_shrinks(self) -> list[PendingJob]:
         return [pending for pending in self.state.waiting if pending.job.shrinks_on_hosts]
 
+    def _is_shrinking(self, ensemble: str) -> bool:
+        """One failure is shrunk at a time, since its result may cover the next."""
+        return any(
+            each.name == ensemble and each.pending and each.pending.job.shrinks_on_hosts for each in self.workers
+        )
+
     def _start_shrinking(self, worker: Worker, waiting: list[PendingJob]) -> None:
         """Shrink the most urgent of these failures on the worker's hosts, or record why not."""
         totals = self.state.totals
         pending = min(waiting, key=lambda each: host_shrink.urgency(each.job, totals))
         self.state.waiting.remove(pending)
-        share_s = self.plan.shrink.share * self._length_s - worker.shrinking_s
+        share_s = self.plan.shrink.share * self._length_s - worker.shared.shrinking_s
         targets = len({each.job.target for each in waiting})
         budget_s = host_shrink.budget_s(pending.job, totals, self.plan, min(share_s, self._left_s()), targets)
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self.plan, budget_s):
@@ -275,18 +306,26 @@ class Controller:
             self.state.count_host_shrink(pending.job, skipped)
 
     def _start_next_run(self, worker: Worker) -> None:
-        target = self.state.next_target(worker.kind, worker.name)
-        expected_s = worker.took_s.get(target, 0.0)
-        if worker.kind == "hosts" and not self.state.in_first_round(worker.name):
-            expected_s = max(expected_s, self._run_lengths_s[target] + (0 if expected_s else OVERHEAD_S))
-        worker.out_of_time = expected_s > self._left_s()
-        if not worker.out_of_time:
+        expected_s = {each.name: self._expected_s(worker, each.name) for each in targets_on(self.plan, worker.name)}
+        too_long = {target for target in expected_s if expected_s[target] > self._left_s()}
+        worker.shared.out_of_time = too_long == expected_s.keys()
+        if not worker.shared.out_of_time:
             self._stop_if_full(worker.kind)
             if not self._stop_reason:
-                self._start(worker, self.state.next_run(worker.kind, worker.name))
-        elif all(other.kind == "follow" or (other.out_of_time and not other.child) for other in self.workers):
-            needs, left = durations.text(round(expected_s)), durations.text(max(0, round(self._left_s())))
+                self._start(worker, self.state.next_run(worker.kind, worker.name, too_long))
+        elif all(other.kind == "follow" or (other.shared.out_of_time and not other.child) for other in self.workers):
+            needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
+            needs, left = durations.text(needs_s), durations.text(left_s)
             self._halt(TIME_UP, f"the next one would take about {needs}, and only {left} are left")
+
+    def _expected_s(self, worker: Worker, target: str) -> float:
+        """How long a run of this target takes here; 0 if it has to start anyway (rule 4)."""
+        took_s = worker.shared.took_s.get(target, 0.0)
+        if worker.kind != "hosts":
+            return took_s
+        if self.state.in_first_round(worker.name):
+            return 0.0
+        return max(took_s, self._run_lengths_s[target] + (0 if took_s else OVERHEAD_S))
 
     def _left_s(self) -> float:
         """Seconds until the time is up."""
@@ -301,7 +340,7 @@ class Controller:
                 may_start = bool(job.repeats) and self._is_overtime()
             else:
                 may_start = not (here and job.repeats and self.state.in_first_round(worker.name))
-            return here and (pending.exited or (may_start and now >= worker.backoff_until))
+            return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
         if job.kind == "simulate":
             # A batch that has started may hold violations, which count only when it finishes.
             return worker.kind == "simulate" and (
@@ -403,7 +442,7 @@ class Controller:
         job = pending.job
         folder = self.folder / "runs" / job.id
         if job.is_run and not (job.canary and job.kind == "simulate"):
-            worker.took_s[job.target] = time.monotonic() - worker.started_at
+            worker.shared.took_s[job.target] = time.monotonic() - worker.started_at
         if worker.judging:
             outcome = outcomes.load(folder)
             if outcome is None and self._disk_full:
@@ -432,7 +471,7 @@ class Controller:
         """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
         for worker in self.workers:
             if worker.name == job.worker and not spec_of(self.plan, worker.name).provisioned:
-                worker.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S - silent_s
+                worker.shared.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S - silent_s
 
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # if it was killed, its run is, too
@@ -442,7 +481,7 @@ class Controller:
 
     def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
         took_s, worker.pending = time.monotonic() - worker.started_at, None
-        worker.shrinking_s += took_s
+        worker.shared.shrinking_s += took_s
         interrupted = self._stop_reason not in ("", TIME_UP)
         result = host_shrink.result_of(job, self.state.totals, self.folder, took_s, error, interrupted=interrupted)
         self.state.count_host_shrink(job, result)
@@ -477,12 +516,14 @@ class Controller:
         pending, worker.pending = worker.pending, None
         assert pending is not None
         self.state.count(pending.job, outcome)
+        if worker.pool is not None:
+            worker.pool.finished(outcome.starved)
         if pending.job.kind == "hosts":
-            failed = bool(outcome.harness) and not outcome.invalid
-            worker.failures_in_a_row = worker.failures_in_a_row + 1 if failed else 0
+            failed, shared = bool(outcome.harness) and not outcome.invalid, worker.shared
+            shared.failures_in_a_row = shared.failures_in_a_row + 1 if failed else 0
             if failed and pending.why != INTERRUPTED:
-                backoff_s = min(BACKOFF_MAX_S, BACKOFF_S * 2 ** min(worker.failures_in_a_row, 10))
-                worker.backoff_until = max(worker.backoff_until, time.monotonic() + backoff_s)
+                backoff_s = min(BACKOFF_MAX_S, BACKOFF_S * 2 ** min(shared.failures_in_a_row, 10))
+                shared.backoff_until = max(shared.backoff_until, time.monotonic() + backoff_s)
 
     # ---- the disk --------------------------------------------------------------------------------------------------
 
@@ -582,6 +623,14 @@ class Controller:
 
         with signals.handled(signals.TERMINATING, stop):
             yield
+
+
+def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
+    """One for each ensemble, and for those that are made on this machine as many as the pool could ever allow."""
+    pool, shared = Pool(plan.hosts.jobs), {ensemble: EnsembleState() for ensemble in plan.hosts.ensembles}
+    local = local_ensembles(plan)
+    others = [Worker(name, "hosts", shared[name]) for name in plan.hosts.ensembles if name not in local]
+    return others + [Worker(name, "hosts", shared[name], pool) for _ in range(pool.maximum) for name in local]
 
 
 def _ending(run: PendingJob) -> str:

@@ -2,6 +2,7 @@
 
 The model.  A run on hosts takes the length of its schedule, and `OVERHEAD_S` more.  Each ensemble works through its
 turns (`harness.campaign.rotation`) until the next run no longer fits.  A canary takes the first run.
+Labs side by side multiply the runs, if the plan gives their number.  Otherwise the figures are those of each lab.
 The forecast is for a campaign in which nothing fails: shrinking a failure on hosts takes time from the later runs.
 
 Example: in 10 minutes, one ensemble makes 8 runs of 60 s, so three targets get 3, 3 and 2.
@@ -57,6 +58,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """With a lease, how many of its servers are the store.  The others are candidates."""
     uncommon: list[str] = []
     """The kinds of its fault sets that need something that most hosts lack, such as a power command."""
+    per_lab: bool = False
+    """Whether `runs` is the figure of one lab, of as many as the machine will carry."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -86,7 +89,7 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
         ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
         rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
         for target, end_s in zip(turns, ends_s, strict=True):
-            runs[target.name] += int(rounds) + (end_s <= rest_s)
+            runs[target.name] += (int(rounds) + (end_s <= rest_s)) * _labs(plan, ensemble)
             first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
     targets = [
         _of_target(plan, target, runs[target.name], lengths_s.get(target.name, 0), first_done_s.get(target.name, 0))
@@ -95,6 +98,12 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
     shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
     canary = plan.canary.bug if any(map(_is_simulated, plan.targets)) else ""
     return Forecast(length_s, targets, canary, plan.simulator.processes, min(shrink_s, plan.shrink.limit_s), shrink_s)
+
+
+def _labs(plan: CampaignPlan, ensemble: str) -> int:
+    """How many copies of this ensemble are sure to run side by side."""
+    local = plans.local_ensembles(plan)
+    return max(1, (plan.hosts.jobs or 1) // len(local)) if ensemble in local else 1
 
 
 def _is_simulated(target: Target) -> bool:
@@ -123,6 +132,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         unjudged=unjudged,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],
+        per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
     )
 
 
@@ -181,6 +191,7 @@ def refuse_if_too_short(expected: Forecast) -> None:
 def summary(target: TargetForecast) -> str:
     """One line: "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
+    on_hosts += ", times the labs that this machine carries" if target.per_lab else ""
     places = [on_hosts] * bool(target.hosts) + ["as many runs as the simulator can make"] * target.simulated
     return f"{target.name}: {', and '.join(places)}"
 

@@ -21,12 +21,15 @@ from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.series import pool
 from onethrone.harness.series.child import json_output
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
 """The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
 
-HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
+ATTEMPTS_MAX = 3
+"""Maximum number of runs of a seed whose hosts make it unknown.  A night has thousands, and one unknown spoils it."""
+HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Codes of the reasons for which a run's hosts make it unknown."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "too-few-acts"})
 """Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
@@ -67,7 +70,8 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
             _count(verdict, plan, job, ending, problem, outcome)
             _add_extras(run, verdict, job, outcome)
     by_hosts = (hosts_failed or bool(codes & HOST_REASONS)) and not codes & SYSTEM_REASONS
-    outcome.repeat = by_hosts and bool(outcome.unknown) and not (job.repeats or job.canary)
+    outcome.repeat = by_hosts and bool(outcome.unknown) and not job.canary and job.attempt < ATTEMPTS_MAX
+    outcome.starved = pool.starved(codes)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
 

@@ -90,6 +90,10 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The batch is a guided search."""
     repeats: str = ""
     """The id of the run that this one repeats, because its hosts made it unknown."""
+    attempt: int = 1
+    """2 for a repeat, 3 for the repeat of that."""
+    replaces: str = ""
+    """The id of the aborted run whose place this one takes."""
 
     @property
     def is_run(self) -> bool:

@@ -231,6 +231,8 @@ class JobOutcome(Tally):
     """What the servers of a run on hosts themselves reported as wrong."""
     repeat: bool = False
     """The run is unknown because of its hosts, so it is to be repeated."""
+    starved: bool = False
+    """Its hosts may have lacked CPU time for that."""
 
     def judged(self, valid: Valid, *, aborted: bool = False) -> None:
         """Count a run with this verdict."""

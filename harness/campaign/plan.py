@@ -95,6 +95,8 @@ class HostsSection(msgspec.Struct, frozen=True):
 
     ensembles: tuple[str, ...] = ("lab:5",)
     """Ensembles that run in parallel: "lab:N", or host names separated by commas.  Empty: no runs on hosts."""
+    jobs: Annotated[int, Meta(ge=1, le=1024)] | None = None
+    """Number of labs side by side, for all ensembles together.  None: as many as this machine carries."""
     ssh_config: str = ""
     allowed: tuple[str, ...] = ()
     """Your own hosts that faults may hit."""
@@ -382,6 +384,11 @@ def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
     if spec.provisioned or not plan.hosts.ssh_config:
         return spec
     return replace(spec, ssh_config=Path(plan.hosts.ssh_config))
+
+
+def local_ensembles(plan: CampaignPlan) -> list[str]:
+    """Those that are made on this machine, and so share its room for labs."""
+    return [ensemble for ensemble in plan.hosts.ensembles if provisioners.is_local(spec_of(plan, ensemble))]
 
 
 def with_consent(plan: CampaignPlan) -> CampaignPlan:

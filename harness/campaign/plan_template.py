@@ -64,6 +64,7 @@ fail_on_reported_errors = false  # true: errors that the servers report make the
 
 [hosts]                       # runs on hosts
 ensembles = ["lab:5"]         # side by side: "lab:N" makes N hosts here, "n1,n2,n3" are your own; []: no runs on hosts
+# jobs = 4                    # labs side by side; by default, as many as this machine carries
 ssh_config = ""               # the OpenSSH config for your own hosts
 allowed = []                  # your own hosts that faults may hit: all that "ensembles" names, or nothing runs there
 never = []                    # of these, hosts on which no fault does anything

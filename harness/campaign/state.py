@@ -6,9 +6,10 @@ Every change goes into the journal first, and from there into the totals.
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
 
@@ -125,20 +126,29 @@ class CampaignState:
         """Whether a target is still waiting for its first turn on this worker."""
         return self.totals.assigned.get(worker, 0) < len(targets_on(self.plan, worker))
 
-    def next_target(self, kind: str, worker: str) -> str:
-        """The target of the run that `next_run` would plan."""
-        return (self._canary(kind, worker) or self._next_turn(worker)).target
+    def _next_turn(self, worker: str, too_long: Collection[str]) -> Combination:
+        numbers = itertools.count(self.totals.assigned.get(worker, 0))
+        turns = (nth_combination(self.plan, worker, number) for number in numbers)
+        return next(turn for turn in turns if turn.target not in too_long)
 
-    def _next_turn(self, worker: str) -> Combination:
-        return nth_combination(self.plan, worker, self.totals.assigned.get(worker, 0))
+    def next_run(self, kind: str, worker: str, too_long: Collection[str] = ()) -> PendingJob:
+        """Plan a worker's next run.  The targets in `too_long`, which must not be all, lose their turns."""
+        count = self.totals.jobs.get(kind, 0) + 1
+        name = f"{kind[0]}{count:05}"
+        aborted = (job for job in self.totals.aborted.values() if job.worker == worker and job.target not in too_long)
+        if first := next(aborted, None):
+            job = msgspec.structs.replace(first, id=name, replaces=first.id)
+        else:
+            job = self._new_run(Job(name, kind, worker), count, too_long)
+        self.append("plan", job=msgspec.to_builtins(job))
+        return self.totals.pending[job.id]
 
-    def next_run(self, kind: str, worker: str) -> PendingJob:
-        """Plan a worker's next run."""
-        totals, plan = self.totals, self.plan
-        count = totals.jobs.get(kind, 0) + 1
-        job = Job(f"{kind[0]}{count:05}", kind, worker)
+    def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
+        """Fill in what this job runs.  It is the `count`th of its kind."""
+        totals, plan, kind, worker = self.totals, self.plan, job.kind, job.worker
         canary = self._canary(kind, worker)
-        combination = canary or self._next_turn(worker)
+        canary = None if canary and canary.target in too_long else canary
+        combination = canary or self._next_turn(worker, too_long)
         job.target, job.servers, job.fault_set = combination
         target = plan.target(combination.target)
         job.system, job.bug = target.system_name, target.ensemble.bug
@@ -152,8 +162,7 @@ class CampaignState:
             job.canary, job.bug = True, plan.canary.bug
             if kind == "simulate":
                 job.seeds = CANARY_SEEDS
-        self.append("plan", job=msgspec.to_builtins(job))
-        return totals.pending[job.id]
+        return job
 
     def _canary(self, kind: str, worker: str) -> Combination | None:
         """The combination in which to run the canary, if it is due."""
@@ -197,7 +206,8 @@ class CampaignState:
         planned = {pending.job.repeats for pending in self.totals.pending.values()}
         for name, repeat in self.totals.repeats.items():
             if not repeat.word and name not in planned:
-                self._plan(msgspec.structs.replace(repeat.job, id=f"h{self.totals.jobs['hosts'] + 1:05}", repeats=name))
+                job = msgspec.structs.replace(repeat.job, repeats=name, attempt=repeat.job.attempt + 1, replaces="")
+                self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}"))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         label = f"{job.target}, {job.servers} servers, fault set {job.fault_set}"
@@ -205,6 +215,7 @@ class CampaignState:
         if job.kind == "hosts":
             problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
             label += f", repeats {job.repeats}" if job.repeats else ""
+            label += f", in place of {job.replaces}" if job.replaces else ""
             verdict = outcome.word + (" because of its hosts, so it is repeated" if outcome.repeat else "")
             self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
         else:

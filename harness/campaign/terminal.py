@@ -37,9 +37,13 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
 
 
 def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
-    for job in (pending.job for pending in totals.pending.values() if pending.started):
-        if job.is_run and (job.backend, job.target) == (backend, target):
-            yield "self-test" if job.canary else f"running {job.id}"
+    jobs = [pending.job for pending in totals.pending.values() if pending.started]
+    runs = [job for job in jobs if job.is_run and (job.backend, job.target) == (backend, target)]
+    if ids := [job.id for job in runs if not job.canary]:
+        yield f"running {ids[0]}" + (f" and {len(ids) - 1} more" if ids[1:] else "")
+    for job in jobs:
+        if job.canary and job in runs:
+            yield "self-test"
         elif job.kind == "shrink" and (group := totals.group(job.group)) and (backend, target) in group.occurrences:
             yield f"shrinking {job.group}"
 

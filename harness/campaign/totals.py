@@ -220,6 +220,8 @@ class Totals:
         self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, RepeatedRun] = {}
         """By the id of the run that needed one."""
+        self.aborted: dict[str, Job] = {}
+        """By id, the aborted runs on hosts that have not been planned again."""
         self.assigned: dict[str, int] = {}
         """Worker -> number of combinations assigned to it."""
         self.jobs: dict[str, int] = {}
@@ -299,7 +301,8 @@ class Totals:
         self.pending[job.id] = PendingJob(job)
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
-            if not job.canary and not job.repeats:
+            self.aborted.pop(job.replaces, None)
+            if not (job.canary or job.repeats or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
 
@@ -323,8 +326,10 @@ class Totals:
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
         if runs.repeat:
             self.repeats[job.id] = RepeatedRun(job, runs)
-        elif job.repeats and not runs.aborted:
+        if job.repeats and not runs.aborted:
             self._replace(job, runs)
+        elif job.backend == HOSTS and runs.aborted and not job.repeats:
+            self.aborted[job.id] = job
         self._count_failures(job, runs, at)
         if job.backend == HOSTS and runs.valid and runs.bytes:
             self.passing[job.id] = job.target

@@ -67,6 +67,7 @@ class _Options:
     systems: tuple[str, ...]
     length_s: float | None
     hosts: tuple[str, ...]
+    jobs: int | None
     of_run: Options
     dry_run: bool
     init: bool
@@ -89,7 +90,8 @@ class _Options:
 
     def plan_keys(self) -> Document:
         """The keys of a plan that the options set, except for its targets."""
-        hosts = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
+        hosts: Document = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
+        hosts |= {} if self.resume else {"jobs": self.jobs}
         keys = {
             "seed": self.of_run.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
@@ -120,6 +122,9 @@ class _Options:
     multiple=True,
     help="Create N throwaway hosts, or use existing hosts. Several sets of hosts run in parallel. Default: the plan's, "
     "or in a lab: clusters of 3 and 5, or a store and three candidates.",
+)
+@click.option(
+    "--jobs", type=click.IntRange(1, 1024), help="Number of labs side by side. Default: as many as the machine carries."
 )
 @flags(
     "ssh_config",
@@ -225,6 +230,7 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
 def _resume(options: _Options) -> int:
     folder = _folder(options.path, options.results)
     plan = _resumed_plan(folder, options)
+    plan = plans.with_hosts(plan, jobs=options.jobs or plan.hosts.jobs)
     url_of(plan)
     active_s = read_totals(folder).active_s
     length_s = options.length_s or max(0.0, plan.length_s - active_s)

@@ -42,6 +42,11 @@ def schemes() -> tuple[str, ...]:
     return tuple(dict.fromkeys([*_OURS, *(entry.name for entry in entry_points(group=GROUP))]))
 
 
+def is_local(spec: HostSpec) -> bool:
+    """Whether these hosts are made on this machine, so that more of them cost nothing but its cores and memory."""
+    return spec.provisioned and spec.scheme in _OURS
+
+
 @cache
 def provisioner(scheme: str) -> Provisioner:
     """The one instance of this scheme's provisioner.  UsageError when there is none, or it cannot be loaded."""

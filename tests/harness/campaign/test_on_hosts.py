@@ -32,6 +32,7 @@ PLAN = """
 name = "short"
 [hosts]
 ensembles = ["lab:3"]
+jobs = 1
 [simulator]
 processes = 0
 [canary]
@@ -128,7 +129,7 @@ def test_a_system_whose_program_is_missing_is_refused_before_the_night(tmp_path:
 @pytest.mark.timeout(900)
 def test_a_failure_of_a_real_system_is_shrunk_on_hosts_across_a_kill(tmp_path: Path) -> None:
     results, log = tmp_path / "results", tmp_path / "log"
-    options = ("--hosts", "lab:3", "--time-limit", "20", "--seed", "0", "--for", "1h", "--results", results)
+    options = ("--hosts=lab:3", "--jobs=1", "--time-limit=20", "--seed=0", "--for=1h", "--results", results)
     process = start_campaign("--system", USURPER, *options, log=log)
     try:
         campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")

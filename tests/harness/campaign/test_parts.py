@@ -337,7 +337,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     worker.started_at = began = time.monotonic()
     try:
         controller._on_exit(worker, -signal.SIGKILL, why)
-        assert worker.backoff_until > began + 2 * plan.heal_after_s
+        assert worker.shared.backoff_until > began + 2 * plan.heal_after_s
     finally:
         controller._kill_all()
         controller.state.close()

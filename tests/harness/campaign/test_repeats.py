@@ -1,4 +1,4 @@
-"""A run that is unknown because of its hosts is repeated once; the repeat counts, and every output lists both."""
+"""A run that is unknown because of its hosts is repeated; the repeat counts, and every output lists both."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from onethrone.harness.campaign.journal import SPEC, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import TIME_UP
+from onethrone.harness.campaign.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.verdict import decide
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
 from tests.support.paths import HISTORIES
@@ -96,8 +96,8 @@ def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
 
 @pytest.mark.parametrize(
     ("text", "valid", "word", "tag"),
-    [(GOOD, True, "valid", None), (HINDERED, "unknown", "unknown", "error"), (BROKEN, False, "invalid", "failure")],
-    ids=["valid", "unknown", "invalid"],
+    [(GOOD, True, "valid", None), (BROKEN, False, "invalid", "failure")],
+    ids=["valid", "invalid"],
 )
 def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     state: CampaignState, text: str, valid: object, word: str, tag: str | None
@@ -107,7 +107,7 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     assert decide(state.plan, state.totals).valid == "unknown"
     report.write(state.folder)  # an early report, whose sums the last one goes on from
     repeat = state.waiting.pop().job
-    assert msgspec.structs.replace(repeat, id=first.id, repeats="") == first
+    assert msgspec.structs.replace(repeat, id=first.id, repeats="", attempt=1) == first
     judged(state, repeat, text)
     assert not any(each.job.is_run for each in state.waiting), "there is no second repeat"
 
@@ -120,6 +120,24 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
     assert f"repeats {first.id}" in (state.folder / "report.html").read_text()
     assert f"{repeat.id} repeated it, and is {word}" in markdown.markdown(read_results(state.folder))
+
+
+@pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (HINDERED, "unknown")], ids=["valid", "unknown"])
+def test_a_seed_gets_three_attempts_and_only_the_last_counts(state: CampaignState, last: str, valid: object) -> None:
+    judged(state, first_run(state), HINDERED)
+    judged(state, state.waiting.pop().job, HINDERED)
+    judged(state, state.waiting.pop().job, last)
+    assert (state.waiting, state.totals.overall.runs, decide(state.plan, state.totals).valid) == ([], 1, valid)
+
+
+def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: CampaignState) -> None:
+    first = first_run(state)
+    judged(state, first, history(complete=False), "aborted")
+    assigned = dict(read_totals(state.folder).assigned)
+    again = first_run(state)
+    assert msgspec.structs.replace(again, id=first.id, replaces="") == first
+    assert read_totals(state.folder).assigned == assigned
+    assert first_run(state).seed != first.seed
 
 
 @pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])
