@@ -21,6 +21,9 @@ A group is not stable while the state of a healthy voter is `assumed`: one that 
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
 of the other two.
 
+In a fast run the bounds are those of the user's own settings (`checker.fast_runs`).  The cluster `is_late` from when a
+clock passes its fast bound until that clock stops or runs out.  No fault starts or stops meanwhile.
+
 Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping down is 4 s.
 
     0.0 s cut    1.2 s new leader    1.3 s a write    1.4 s the old leader steps down    1.7 s  CONVERGED
@@ -30,7 +33,7 @@ Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.excuses import waits
@@ -66,6 +69,11 @@ def longest_clock_ns(run: RunOp) -> int:
     """How long the clock of `convergence` or of a claimed `stepping-down` may run, whichever is longer."""
     stepping_down_ns = 0 if STEPPING_DOWN.name in run.unjudged else stepping_down_bound_ns(run)
     return round(PAST_BOUND * max(bound_ns(run), stepping_down_ns))
+
+
+def longest_wait_ns(run: RunOp) -> float:
+    """How long a wait may last, whatever excuses there are."""
+    return PAST_BOUND * run.boot_ns + 3 * longest_clock_ns(run)
 
 
 class ConvergenceWatch:
@@ -151,12 +159,21 @@ class ConvergenceWatch:
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
         if self._malformed:
             outcome = BOUND if now_ns - self._step_ns > longest_clock_ns(run) else ""
-        elif now_ns - max(waiting_ns, self._step_ns) > PAST_BOUND * run.boot_ns + 3 * longest_clock_ns(run):
+        elif now_ns - max(waiting_ns, self._step_ns) > longest_wait_ns(run):
             outcome = BOUND
         else:
             outcome = self._answer(run, now_ns)
         self._waiting_ns = None if outcome else waiting_ns
         return outcome
+
+    def is_late(self, now_ns: int) -> bool:
+        """Whether a fast run has missed a fast bound, and the faults have to stay as they are until the user's own."""
+        self.catch_up(now_ns)
+        run = self._dispatcher.run
+        if run is None or run.fast_bounds is None or self._malformed or now_ns - self._step_ns > longest_wait_ns(run):
+            return False
+        is_trying = now_ns - max(self._tried_ns.values(), default=-FOREVER) <= 2 * run.client_timeout_ns
+        return any(group.is_late(now_ns, is_trying and self._must_serve(group)) for group in self._groups())
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         if any(op.process in ("nemesis", "controller") for op in self._held_back):
@@ -171,7 +188,8 @@ class ConvergenceWatch:
             return BOUND if unserved or any(group.overdue() for group in groups) else CONVERGED
         joined_ns = max((group.cluster.joined.time for group in groups if group.cluster.joined), default=0)
         quiet_ns = now_ns - max(self._step_ns, joined_ns)
-        if quiet_ns >= round(PAST_BOUND * bound_ns(run)):
+        is_claimed = CONVERGENCE.name not in run.unjudged
+        if quiet_ns >= round(PAST_BOUND * bound_ns(run if is_claimed else run.at_fast_bounds())):
             self._stayed_leaderless = True
             return BOUND
         return BOUND if quiet_ns >= UNCLAIMED * self._detect_ns and self._may_rest_leaderless(run, groups) else ""
@@ -192,11 +210,16 @@ class ConvergenceWatch:
         availability = [checker for checker in checkers if isinstance(checker, Availability)]
         return [_Group(*three) for three in zip(convergence, stepping_down, availability, strict=True)]
 
-    def _owes_write(self, group: _Group, now_ns: int) -> bool:
-        cluster, window, run = group.cluster, group.availability.window, group.cluster.run
+    def _must_serve(self, group: _Group) -> bool:
+        """Whether the group has a leader and a healthy majority, and has to acknowledge the writes of clients."""
+        cluster = group.cluster
         is_written = cluster is self._dispatcher.by_group[self._dispatcher.written_group].cluster
-        is_claimed = AVAILABILITY.name not in run.unjudged
-        if not (window.connected and self._tried_ns and is_written and is_claimed and cluster.has_leader()):
+        is_claimed = AVAILABILITY.name not in cluster.run.unjudged
+        return bool(group.availability.window.connected and is_written and is_claimed and cluster.has_leader())
+
+    def _owes_write(self, group: _Group, now_ns: int) -> bool:
+        cluster, window = group.cluster, group.availability.window
+        if not (self._tried_ns and self._must_serve(group)):
             return False
         if cluster.fault_state.phase in RECOVERY_PHASES:
             return cluster.writes.last < max(window.since, now_ns - group.availability.recent_ns // 2)
@@ -217,6 +240,15 @@ class ConvergenceWatch:
         return not unwritten or stable_ns >= WRITE_WAIT_NS
 
 
+class _Clock(NamedTuple):
+    """Since when these hosts have had to meet a bound.  All times are in ns."""
+
+    hosts: frozenset[str]
+    since: int
+    bound_ns: int
+    fast_bound_ns: int
+
+
 class _Group:
     """Reads the clocks of one group's promises.  A promise that the system does not claim has no clock."""
 
@@ -235,23 +267,40 @@ class _Group:
 
     def clock_runs(self, now_ns: int) -> bool:
         """Whether a host has yet to answer the nemesis, or the servers still have time to meet a bound."""
-        fault_state, stretch = self.cluster.fault_state, self._convergence.account.stretch
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
-        clocks = [(loss.hosts, loss.since, self._stepping_down.bound_ns) for loss in self._losses]
-        if stretch is not None and self._claims_convergence:
-            led_ns = sum(led.until - led.since for led in stretch.brief)
-            clocks.append((stretch.hosts, stretch.since, self._convergence.bound_ns + led_ns))
         return (
-            bool(fault_state.unanswered)
+            bool(self.cluster.fault_state.unanswered)
             or any(now_ns - self._boot_began_ns(host) < boot_ns for host in self._booting)
-            or not all(self._ran_out(hosts, since, now_ns, limit_ns) for hosts, since, limit_ns in clocks)
+            or not all(self._ran_out(clock, now_ns) for clock in self._clocks())
         )
 
     def write_clock_runs(self, now_ns: int) -> bool:
         """Whether the majority still has time to acknowledge a write."""
+        return not self._ran_out(self._write_clock(), now_ns)
+
+    def is_late(self, now_ns: int, must_serve: bool) -> bool:
+        """Whether a clock has passed its fast bound, and has not run out."""
+        has_served = self.cluster.writes.last > -FOREVER
+        clocks = [*self._clocks(), *([self._write_clock()] if must_serve and has_served else [])]
+        return any(
+            self._passed(clock, now_ns, clock.fast_bound_ns) and not self._ran_out(clock, now_ns) for clock in clocks
+        )
+
+    def _clocks(self) -> list[_Clock]:
+        """The clocks of `stepping-down` and `convergence`."""
+        stretch, fast = self._convergence.account.stretch, self.cluster.run.at_fast_bounds()
+        own_ns = self._stepping_down.bound_ns
+        clocks = [_Clock(loss.hosts, loss.since, own_ns, stepping_down_bound_ns(fast)) for loss in self._losses]
+        if stretch is not None and self._claims_convergence:
+            led_ns, own_ns = sum(led.until - led.since for led in stretch.brief), self._convergence.bound_ns
+            clocks.append(_Clock(stretch.hosts, stretch.since, own_ns + led_ns, bound_ns(fast) + led_ns))
+        return clocks
+
+    def _write_clock(self) -> _Clock:
         cluster, window = self.cluster, self.availability.window
         hosts, since = frozenset(cluster.effects.hosts_in(window.connected)), max(window.since, cluster.writes.last)
-        return not self._ran_out(hosts, since, now_ns, self.availability.bound_ns)
+        fast_ns = bound_ns(cluster.run.at_fast_bounds()) + self.availability.timeout_ns
+        return _Clock(hosts, since, self.availability.bound_ns, fast_ns)
 
     def _boot_began_ns(self, host: str) -> int:
         fault_state = self.cluster.fault_state
@@ -261,10 +310,13 @@ class _Group:
         repaired = fault_state.data.repaired & self.cluster.effects.down[host]
         return max(released_ns, fault_state.last_step, fault_state.stopped_at.get(host, 0) if repaired else 0)
 
-    def _ran_out(self, hosts: frozenset[str], since: int, now_ns: int, limit_ns: int) -> bool:
-        excuses = self.cluster.fault_state.starvation.excuses(hosts, since, now_ns, self.cluster.error_ns)
-        limit_ns = self.cluster.fault_state.small.grown(limit_ns, since, now_ns)
-        parts = waits(since, now_ns, excuses, round(PAST_BOUND * limit_ns))
+    def _ran_out(self, clock: _Clock, now_ns: int) -> bool:
+        return self._passed(clock, now_ns, clock.bound_ns, PAST_BOUND)
+
+    def _passed(self, clock: _Clock, now_ns: int, limit_ns: int, times: float = 1.0) -> bool:
+        excuses = self.cluster.fault_state.starvation.excuses(clock.hosts, clock.since, now_ns, self.cluster.error_ns)
+        limit_ns = self.cluster.fault_state.small.grown(limit_ns, clock.since, now_ns)
+        parts = waits(clock.since, now_ns, excuses, round(times * limit_ns))
         return any(part.overdue_at is not None for part in parts)
 
     def overdue(self) -> bool:

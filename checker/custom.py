@@ -12,6 +12,7 @@ The rules:
 2.  A failed `assert` is a violation.  Any other exception is unknown, but earlier violations still count.
 3.  A promise raises `NotTested` if the history has nothing for it to judge.
 4.  Violations are withdrawn if lines are missing from the history, or after a disk has lost synced data.
+5.  In a fast run, violations are unconfirmed (`checker.fast_runs`), unless the function has `rests_on_timing = False`.
 
 The checker imports nobody's code: the caller passes the functions in.
 """
@@ -25,7 +26,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from onethrone.checker import inconclusive, results, synonyms
+from onethrone.checker import fast_runs, inconclusive, results, synonyms
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, unprefixed
 from onethrone.checker.promises.interface import Violations
@@ -145,6 +146,8 @@ def judge(
         if lines_missing and result.violations:
             result.unknown = [*result.unknown, results.withdrawn(result.violations[0], LINES_MISSING)]
             result.valid, result.violations, result.more_violations = "unknown", [], 0
+        if getattr(promise, "rests_on_timing", True):
+            fast_runs.withhold(result, run)
     return by_name
 
 

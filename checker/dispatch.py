@@ -84,11 +84,13 @@ class Dispatcher:
         horizon: The time after which missing reports prove nothing, in nanoseconds of the run
             (`inconclusive.find_horizon`).
         promises: The promises to check.  By default, all that the run can be judged by, as a verdict needs.
+        at_fast_bounds: Whether to judge a fast run by its `fast_bounds`.
     """
 
-    def __init__(self, horizon: int = FOREVER, promises: Sequence[Promise] = ()) -> None:
+    def __init__(self, horizon: int = FOREVER, promises: Sequence[Promise] = (), at_fast_bounds: bool = False) -> None:
         self.horizon = horizon
         self.promises = promises
+        self._at_fast_bounds = at_fast_bounds
         self.run: RunOp | None = None
         self._fast_parser: FastParser | None = None
         self.cluster: ClusterState | None = None
@@ -201,7 +203,7 @@ class Dispatcher:
         elif type(op.value) is RunOp:  # isinstance of a Struct goes through ABCMeta, and takes a microsecond
             if self.run is not None:
                 raise InvalidValue("a second run op: a history holds only one run")
-            self._start_run(op.value)
+            self._start_run(op.value.at_fast_bounds() if self._at_fast_bounds else op.value)
         elif type(op.value) is GroupOp:
             self._add_group(op.value.group, op.time)
         elif type(op.value) is GroupLabel:

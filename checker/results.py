@@ -92,6 +92,8 @@ class Result(msgspec.Struct):
     """For a custom promise, the first paragraph of its docstring."""
     known_limits: list[Violation] = []
     """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
+    unconfirmed: list[Violation] = []
+    """The violations that would count, if the timeouts had not been divided (`checker.fast_runs`)."""
 
     @property
     def reasons(self) -> list[str]:

@@ -91,6 +91,19 @@ class Bounds(msgspec.Struct):
     """The shortest silence that can trip the system's failure detector."""
 
 
+class FastBounds(msgspec.Struct, frozen=True):
+    """The bounds that follow from the divided timeouts of a fast run, in seconds.  They convict nobody."""
+
+    convergence_s: Bound
+    stepping_down_s: Bound
+    takeover_s: Bound | None = None
+
+    @property
+    def shortest_s(self) -> float:
+        """The shortest one that the run has a promise for."""
+        return min(self.convergence_s, self.stepping_down_s) if self.takeover_s is None else self.takeover_s
+
+
 class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     """The lease for which a run's candidates compete (docs/judging.md, "Leases").  The participants are its store."""
 
@@ -162,6 +175,10 @@ class RunOp(msgspec.Struct, dict=True):
     system: str = ""
     quorum: QuorumRule = msgspec.field(default_factory=lambda: QuorumRule("majority"))
     bounds: Bounds = msgspec.field(default_factory=Bounds)
+    speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1.0
+    """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
+    fast_bounds: FastBounds | None = None
+    """Only in a fast run.  `bounds` and `lease.takeover_s` are then those at the user's own settings."""
     groups: dict[str, list[str]] | None = None
     """Group -> its members; None: the run has one group, which has no name."""
     unjudged: list[str] = []
@@ -256,6 +273,16 @@ class RunOp(msgspec.Struct, dict=True):
     def effects(self) -> Effects:
         """The bit layout for fault effects on this ensemble."""
         return Effects(self.ensemble)
+
+    def at_fast_bounds(self) -> RunOp:
+        """Returns the run as if its divided timeouts were the user's own settings."""
+        if (fast := self.fast_bounds) is None:
+            return self
+        replace, lease = msgspec.structs.replace, self.lease
+        bounds = replace(self.bounds, convergence_s=fast.convergence_s, stepping_down_s=fast.stepping_down_s)
+        if lease is not None and fast.takeover_s is not None:
+            lease = replace(lease, takeover_s=fast.takeover_s)
+        return replace(self, bounds=bounds, lease=lease, speedup=1.0, fast_bounds=None)
 
     def for_group(self, group: str) -> RunOp:
         """Returns the run as one group sees it: its members vote by majority, and all other servers are observers.

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, custom, gray_faults, group_results, inconclusive, summary
+from onethrone.checker import catalog, custom, fast_runs, gray_faults, group_results, inconclusive, summary
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
@@ -65,6 +65,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
     untestable: Untestable = Untestable()
     """The faults and the promises that the run could not test."""
+    speedup: float = 1.0
+    """The factor by which the system's timeouts were divided."""
+    fast_misses: list[Violation] = []
+    """The waits that missed only the bound of the divided timeouts, longest first.  They break no promise."""
 
     @property
     def election(self) -> ElectionKind:
@@ -121,10 +125,16 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.known_limits(self.results)
 
     @property
+    def unconfirmed(self) -> list[Violation]:
+        """The violations of a fast run that count only if they come back at the user's own settings."""
+        return [violation for result in self.results for violation in result.unconfirmed]
+
+    @property
     def caveats(self) -> str:
-        """Sentences on known limits and untested promises, for a page that does not show `details`; or nothing."""
+        """Sentences on known limits, untested promises and the speedup, for a page without `details`; or nothing."""
         limit = summary.describe_known_limits(self.results, self.words)
-        return " ".join(filter(None, [limit and f"Also, {limit}.", summary.describe_untested(self.results)]))
+        speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
+        return " ".join(filter(None, [limit and f"Also, {limit}.", summary.describe_untested(self.results), speed]))
 
     @property
     def worst_first(self) -> list[Violation]:
@@ -162,7 +172,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            for name in ("description", "known_limits"):
+            for name in ("description", "known_limits", "unconfirmed"):
                 if not plain[name]:
                     del plain[name]
         damage = [damage._asdict() for damage in self.damage]
@@ -191,8 +201,15 @@ def check(
         HistoryError: The history cannot be read or is malformed.  The error names file and line.
     """
     history = read(path)
+    return build_verdict(_dispatched(history, on_progress), history, history, promises)
+
+
+def _dispatched(
+    history: History, on_progress: Callable[[float], None] | None = None, at_fast_bounds: bool = False
+) -> Dispatcher:
+    """Returns a dispatcher that has been fed the whole history.  Raises HistoryError."""
     try:
-        dispatcher = Dispatcher(inconclusive.find_horizon(history))
+        dispatcher = Dispatcher(inconclusive.find_horizon(history), at_fast_bounds=at_fast_bounds)
     except OSError as error:
         why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
         raise HistoryError(history.path, None, why) from None
@@ -209,7 +226,16 @@ def check(
     history.on_progress = None  # later passes would start over
     if dispatcher.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
-    return build_verdict(dispatcher, history, history, promises)
+    return dispatcher
+
+
+def _fast_misses(history: History, run: RunOp, results: dict[str, Result]) -> list[Violation]:
+    """Judges the history of a fast run once more, by its fast bounds, if a wait may have missed them."""
+    if not fast_runs.may_have_missed(results.values(), run):
+        return []
+    again = read(history.path)
+    by_fast_bounds = build_verdict(_dispatched(again, at_fast_bounds=True), again, again)
+    return fast_runs.misses(by_fast_bounds.results, results.values())
 
 
 def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
@@ -265,6 +291,8 @@ def _finish_group(
             continue
         results[name] = result = finished[name]
         result.judged = result.judged and name not in run.unjudged
+        if promise.rests_on_timing:
+            fast_runs.withhold(result, run)
         if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases
             continue
         inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
@@ -381,7 +409,9 @@ def build_verdict(
     sentences = summary.summarize(valid, results, untestable, reasons, facts, run.words, limits)
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
-    sentences = summary.append_sentences(sentences, damage_text, dispatcher.reported_errors.summary())
+    fast_misses = _fast_misses(history, run, results)
+    speed_text = fast_runs.describe(run.speedup, results.values(), fast_misses)
+    sentences = summary.append_sentences(sentences, speed_text, damage_text, dispatcher.reported_errors.summary())
     notes = summary.notes(history, cluster, dispatcher.unknown_f)
     return Verdict(
         valid,
@@ -403,4 +433,6 @@ def build_verdict(
         limits=limits,
         fault_damage=fault_damage,
         untestable=untestable,
+        speedup=run.speedup,
+        fast_misses=fast_misses,
     )

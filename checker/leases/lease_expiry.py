@@ -118,6 +118,7 @@ PROMISE = Promise(
     check=FromRecord(LeaseRecord, judge),
     violation_types=(ACTED_AFTER_EXPIRY,),
     opt_in=True,
+    rests_on_timing=True,
     is_broken_unclaimed=lambda _: False,  # many leaders are meant to go on without their store
     stat_labels={
         "leaders_cut_off": "leaders cut off for longer than the lease",

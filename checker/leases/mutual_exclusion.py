@@ -322,6 +322,7 @@ PROMISE = Promise(
     category="safety",
     check=FromRecord(LeaseRecord, judge),
     violation_types=(OVERLAP,),
+    rests_on_timing=True,
     stat_labels={
         "longest_overlap_s": "longest overlap",
         "slow_pace_s": "usual time between two acts",

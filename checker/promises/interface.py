@@ -187,6 +187,8 @@ class Promise:
         claimed_with: The promise whose bound it shares.  A system makes both or neither.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
         rests_on: What proves its violations.
+        rests_on_timing: For a promise of safety, whether a correct system may break it if its timeouts are too short.
+            A fast run then convicts nobody of it (`checker.fast_runs`).  Liveness always rests on timing.
         bound: Its time bound, if systems state one.
         is_broken_unclaimed: Returns whether the summary mentions the violations in a result that is not judged.
         stat_labels: Labels for those keys of `Result.stats` that do not explain themselves.
@@ -207,6 +209,7 @@ class Promise:
     claimed_with: str = ""
     needs_faults: bool = True
     rests_on: Proof = "presence"
+    rests_on_timing: bool = False
     bound: Bound | None = None
     is_broken_unclaimed: Callable[[Result], bool] = lambda _: True
     stat_labels: Mapping[str, str] = field(default_factory=dict)

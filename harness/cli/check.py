@@ -140,6 +140,8 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
         lines += ["", *_violations(results[promise], story)]
     if verdict.limits:
         lines += ["", *_set_aside("Overlaps that no lease can prevent", verdict.limits)]
+    if verdict.fast_misses:
+        lines += ["", *_set_aside("Waits that missed only the bound of the divided timeouts", verdict.fast_misses)]
     if verdict.fault_damage:
         lines += ["", *_set_aside("Consequences of data faults", verdict.fault_damage)]
     if verdict.reasons:

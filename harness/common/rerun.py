@@ -15,6 +15,11 @@ def report_path(path: Path) -> Path:
     return path.with_name("report.html" if path.name in FILE_NAMES else f"{path.stem}.html")
 
 
+def confirm_command(folder: Path) -> str:
+    """What repeats a fast run at the user's own settings."""
+    return shlex.join(["onethrone", "run", "--schedule", str(folder), "--speedup", "1"])
+
+
 def rerun_command(path: Path, display_name: str = "") -> str:
     """What runs it again: the run's own schedule, or, where there is only a history, its verdict.
 

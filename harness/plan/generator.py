@@ -61,8 +61,11 @@ def usual_draw(profile: Profile) -> Draw:
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
-    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing."""
-    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp)) / 1e9, 3)
+    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing.
+
+    A fast run sets aside time only for its fast bounds.  If it misses one, it takes longer.
+    """
+    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp).at_fast_bounds()) / 1e9, 3)
 
 
 def by_times(schedule: Schedule, where: str) -> Schedule:

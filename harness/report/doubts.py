@@ -64,6 +64,10 @@ EXPLANATIONS = {
         "A fault changed a server's data, and that can explain the damage.",
         "No protocol survives this. To judge the system, let that server catch up before the next fault.",
     ),
+    "unconfirmed": (
+        "A promise that rests on timing broke, but the timeouts were divided.",
+        "It counts only if it breaks at your own settings, too.",
+    ),
     "promise-failed": ("A promise of yours raised an exception.", "Correct it, and use `onethrone check`."),
     "promise-not-loaded": ("A promise of yours was not checked.", "Give it to `onethrone check` with --promise."),
     "workload-failed": ("No operation of your workload succeeded.", _WORKLOAD),

@@ -2,7 +2,7 @@
 
     invalid    try a known fix; shrink it, unless it is shrunk; run it again; bisect; send it
                (no command repeats a test's own operations: if it rests on them, only check it again, or send it)
-    unknown    run it again, for longer or on a quieter machine as its reason suggests
+    unknown    run it again, for longer or on a quieter machine as its reason suggests; or at the user's own settings
     valid      try another seed
     imported   run the guessed schedule; send it
 
@@ -25,7 +25,7 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.common.rerun import confirm_command, rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.formatting import as_dict
@@ -100,6 +100,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
         return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
     if verdict.valid is False:
         return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again)))
+    if verdict.unconfirmed:
+        return [NextStep("Repeat it at your own settings", confirm_command(folder)), NextStep("Run it again", again)]
     if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
     return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]

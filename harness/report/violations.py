@@ -73,6 +73,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "details": visible(verdict.details),
         "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
+        **({"fast_misses": [_damage_row(miss, verdict) for miss in verdict.fast_misses]} if verdict.fast_misses else {}),
     } | (fault_damage if verdict.fault_damage else {})
 
 

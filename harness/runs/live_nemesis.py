@@ -90,26 +90,6 @@ class _Walker(NamedTuple):
     cancel: threading.Event
 
 
-class _SharedWatch:
-    """A watch for several threads."""
-
-    def __init__(self, watch: Watch) -> None:
-        self._watch = watch
-        self._lock = threading.Lock()
-
-    def catch_up(self) -> None:
-        with self._lock:
-            self._watch.catch_up()
-
-    def outcome(self) -> str:
-        with self._lock:
-            return self._watch.outcome()
-
-    def describe_bound(self) -> str:
-        with self._lock:
-            return self._watch.describe_bound()
-
-
 class LiveNemesis(NemesisDriver):
     """Use it as a context manager, in place of `run`.  Leaving it undoes every fault.  Thread-safe."""
 
@@ -138,7 +118,7 @@ class LiveNemesis(NemesisDriver):
             limits=run_schedule.limits_of(plan),
             detect_s=live_faults.profile.timing.detect_s,
             rejoin_s=plan.time.start_s,
-            watch=_SharedWatch(watch),
+            watch=watch,
             election=live_faults.profile.election,
         )
         self._live_faults = live_faults

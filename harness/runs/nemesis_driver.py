@@ -4,7 +4,8 @@ The scheduler's calls and the ops that follow from them are made under one lock,
 order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
 a host that does not answer occupies one of them until the deadline.
 
-At a condition (`nemesis.timeline`), the driver polls the `Watch` for the run's kind of election.
+At a condition (`nemesis.timeline`), the driver polls the `Watch` for the run's kind of election.  It also asks before
+every other step: while a fast run is late (`checker.fast_runs`), the faults are held, and the storm is that much shorter.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
@@ -70,6 +71,30 @@ SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str
 Step = Dispatch | Arm | Retry | StopAfter
 
 
+class _SharedWatch:
+    """A watch for several threads."""
+
+    def __init__(self, watch: Watch) -> None:
+        self._watch = watch
+        self._lock = threading.Lock()
+
+    def catch_up(self) -> None:
+        with self._lock:
+            self._watch.catch_up()
+
+    def outcome(self) -> str:
+        with self._lock:
+            return self._watch.outcome()
+
+    def is_late(self) -> bool:
+        with self._lock:
+            return self._watch.is_late()
+
+    def describe_bound(self) -> str:
+        with self._lock:
+            return self._watch.describe_bound()
+
+
 class NemesisDriver:
     """Runs one schedule.  `run` returns when it is over, or when the history can no longer be written."""
 
@@ -100,7 +125,7 @@ class NemesisDriver:
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
-        self._watch = watch
+        self._watch: Watch | None = None if watch is None else _SharedWatch(watch)
         self._election = election
         self._objection = objection
         self._send_all = send_all
@@ -168,7 +193,18 @@ class NemesisDriver:
             lost_s += self._await_settled(self._settle_s)
         if not self._ends_within(due + lost_s - time.monotonic()) and entry.step == START:
             lost_s += self._await_leader(entry) + self._await_servers()
-        return lost_s
+        return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
+
+    def _hold_while_late(self) -> float:
+        """Leaves the faults as they are after a missed fast bound; returns how long that took, in seconds."""
+        if self._watch is None or not self._watch.is_late():
+            return 0.0
+        started = time.monotonic()
+        while self._watch.is_late() and not self._finished.is_set() and not self._ends_within(POLL_S):
+            pass
+        held_s = time.monotonic() - started
+        self._progress.log(f"a bound of the divided timeouts was missed, so the schedule waited {held_s:.1f} s")
+        return held_s
 
     def _ends_within(self, wait_s: float) -> bool:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
@@ -312,6 +348,7 @@ class NemesisDriver:
                 else:
                     if isinstance(step, StopAfter):
                         self._finished.wait(step.for_s)
+                        self._hold_while_late()
                     steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
 
     def _await_trigger(self, arm: Arm) -> Callable[[], Commands]:

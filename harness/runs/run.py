@@ -54,6 +54,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.common.rerun import confirm_command
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
@@ -157,6 +158,8 @@ class RunOutcome:
     @property
     def summary(self) -> str:
         lines = [self.verdict.summary, report_in(self.folder.path) or str(self.folder.path)]
+        if self.verdict.unconfirmed:
+            lines.insert(1, f"Repeat it at your own settings: {confirm_command(self.folder.path)}")
         if self.interrupted:
             lines.insert(0, sentence(self.failure, ()))
         elif self.failure:
@@ -376,7 +379,7 @@ class _Run:
             recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
         )
         rules = rules_of(system)
-        watch = rules.watch(recorder, monitor, first_op) if schedule.conditional else None
+        watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_bounds else None
         self.progress.start_clock()
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)

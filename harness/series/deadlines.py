@@ -6,11 +6,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from onethrone.checker.convergence_watch import PAST_BOUND, longest_wait_ns
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.run_op import run_of
 
 _OVERLAP = 256
 _CHUNK = 1 << 20
 _NEMESIS = b'"process":"nemesis"'
+_SCHEDULE = "the schedule"
 
 
 class RunDeadlines(NamedTuple):
@@ -31,6 +34,7 @@ class PhaseTimer:
     """Calls `allow(seconds, step)` whenever the run enters a phase.
 
     Each step of the nemesis renews the deadline, since a slow cluster prolongs a schedule that waits for it.
+    A fast run may wait as long as the user's own bounds allow, which its length does not reflect.
     """
 
     def __init__(self, plan: Plan, deadlines: RunDeadlines, allow: Callable[[float, str], None]) -> None:
@@ -44,7 +48,7 @@ class PhaseTimer:
             length_s += length_s + time.start_s
         self._steps = [
             (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),
-            (phase % b"calm", length_s + deadlines.slack_s, "the schedule"),
+            (phase % b"calm", length_s + deadlines.slack_s, _SCHEDULE),
             (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
             (b'"f":"end","value":', deadlines.judge_s, "judging"),
         ]
@@ -56,7 +60,7 @@ class PhaseTimer:
             marker, seconds, step = self._steps[0]
             if not (self._seen(history, marker) if marker else history.exists()):
                 return
-            self._deadline = seconds, step
+            self._deadline = seconds + (_longest_hold_s(history) if step == _SCHEDULE else 0.0), step
             self._allow(*self._deadline)
             self._steps.pop(0)
 
@@ -81,3 +85,11 @@ class PhaseTimer:
                         return False
         except OSError:
             return False
+
+
+def _longest_hold_s(history: Path) -> float:
+    """How long a fast run may hold its faults after a missed bound; 0 for any other run."""
+    run = run_of(history)
+    if run is None or run.fast_bounds is None:
+        return 0.0
+    return longest_wait_ns(run) / 1e9 + (3 * PAST_BOUND * run.lease.takeover_s if run.lease else 0.0)

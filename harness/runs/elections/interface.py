@@ -43,6 +43,9 @@ class Watch(Protocol):
     def outcome(self) -> str:
         """Returns `CONVERGED` or `BOUND` if a wait is over now; otherwise ""."""
 
+    def is_late(self) -> bool:
+        """Returns whether a fast run has missed a fast bound, and has neither recovered nor missed the user's own."""
+
     def describe_bound(self) -> str:
         """Returns what is still wrong, for a wait that has just ended as `BOUND`."""
 

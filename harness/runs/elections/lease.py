@@ -103,12 +103,13 @@ class LeaseRules:
         return "the candidates seem to act together already" if is_unclear else ""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> LeaseWatch:
-        return LeaseWatch(recorder, monitor, msgspec.convert(run_op.value, RunOp), self._lease)
+        run = msgspec.convert(run_op.value, RunOp)
+        return LeaseWatch(recorder, monitor, run, run.lease or self._lease)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """The store elects its leader, an old lease runs out, and a candidate takes over."""
         store_s = (run.boot_ns + longest_clock_ns(run)) / 1e9
-        return store_s + PAST_BOUND * (self._lease.duration_s + self._lease.takeover_s)
+        return store_s + PAST_BOUND * (self._lease.duration_s + (run.lease or self._lease).takeover_s)
 
     def describe_end(self, monitor: ClusterMonitor) -> str:
         """The epochs of the store are of no interest."""

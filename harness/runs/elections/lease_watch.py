@@ -82,6 +82,8 @@ class LeaseWatch:
         self._monitor = monitor
         self._run = run
         self._lease = lease
+        self._fast_takeover_s = (run.at_fast_bounds().lease or lease).takeover_s
+        """The bound for the lease in force.  In a fast run, that of `lease` is the user's own."""
         self._store_bound_s = PAST_BOUND * (run.boot_ns + bound_ns(run)) / 1e9
         self._ops: deque[Op] = deque()
         self._faults: dict[str, _Fault] = {}
@@ -136,6 +138,19 @@ class LeaseWatch:
             outcome = "" if self._unanswered else self._await_ready(self._answer(now_s), now_s)
         self._waiting_s = None if outcome else waiting_s
         return outcome
+
+    def is_late(self) -> bool:
+        """The clock is that of rule 6."""
+        self.catch_up()
+        if self._run.fast_bounds is None or "takeover" in self._run.unjudged or self._monitor.leaderships():
+            return False
+        effects = {effect for fault in self._faults.values() for effect in fault.effects}
+        stores = _quorum(self._run.voters, effects)
+        eligible = [host for host in self._run.candidates if self._eligible(host, stores, effects)]
+        if not eligible or (stores and not self._serves(stores)):
+            return False
+        waited_s = self._recorder.now() / 1e9 - self._ready_s(eligible, max(self._step_s, self._store_back_s))
+        return self._fast_takeover_s < waited_s < PAST_BOUND * self._lease.takeover_s + MARGIN_S
 
     def describe_bound(self) -> str:
         acting = sorted(self._monitor.acting())
@@ -200,7 +215,7 @@ class LeaseWatch:
         if leaderships and leaderships[0].host in eligible:
             return self._await_steady(leaderships[0], since_s)
         if acting:
-            return self._await_rival(now_s - since_s, max(lease.takeover_s, expiry_s))
+            return self._await_rival(now_s - since_s, max(self._fast_takeover_s, expiry_s))
         return self._await_anybody(eligible, since_s, now_s)
 
     def _await_ready(self, outcome: str, now_s: float) -> str:
@@ -266,7 +281,7 @@ class LeaseWatch:
         sat_out = [fault for fault in self._recent if began_s < fault.began_s]
         needed_s = STABLE * lease.duration_s
         if any(fault.targets & {leadership.host, *self._run.voters} for fault in sat_out):
-            needed_s = max(lease.duration_s, min(lease.takeover_s, UNNOTICED * lease.duration_s))
+            needed_s = max(lease.duration_s, min(self._fast_takeover_s, UNNOTICED * lease.duration_s))
         if sat_out and last_s < self._silent_until_s:  # the hosts that were healed are not back yet
             return ""
         started_s = max(self._started_s.get(host, 0.0) for host in self._run.candidates)

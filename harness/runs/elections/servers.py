@@ -112,6 +112,10 @@ class ServerWatch:
         self.catch_up()
         return self._watch.outcome(self._recorder.now())
 
+    def is_late(self) -> bool:
+        self.catch_up()
+        return self._watch.is_late(self._recorder.now())
+
     def describe_bound(self) -> str:
         return "the cluster has not converged in time"
 

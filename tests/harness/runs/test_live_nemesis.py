@@ -76,6 +76,9 @@ class Bench:
     def catch_up(self) -> None:
         pass
 
+    def is_late(self) -> bool:
+        return False
+
     def describe_bound(self) -> str:
         return "the cluster has not converged in time"
 

@@ -144,6 +144,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         def outcome(self) -> str:
             return next(self.outcomes)
 
+        def is_late(self) -> bool:
+            return False
+
         def catch_up(self) -> None:
             pass
 
