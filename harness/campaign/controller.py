@@ -20,11 +20,13 @@ The rules:
     time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
 5.  A run that is unknown because of its hosts is repeated, with the same seed. The repeat counts instead.
 6.  A run that the campaign aborted counts for nothing, and is the first that the next session runs.
+7.  Some fast runs with an unconfirmed violation are repeated at the user's settings (`harness.campaign.fast_findings`).
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import time
@@ -36,7 +38,7 @@ from types import FrameType
 
 import msgspec
 
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import BatchDeadlines, abandon
@@ -49,12 +51,15 @@ from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
+from onethrone.harness.plan import speedup, written_schedule
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.pool import Pool
 from onethrone.harness.series.process import RunProcess
+from onethrone.harness.series.runner import with_schedule
 
 POLL_S = 0.1
 STATUS_S = 0.5
@@ -337,9 +342,9 @@ class Controller:
         if job.kind == "hosts":
             here = worker.kind == "hosts" and worker.name == job.worker
             if self._stop_reason:
-                may_start = bool(job.repeats) and self._is_overtime()
+                may_start = job.is_repeat and self._is_overtime()
             else:
-                may_start = not (here and job.repeats and self.state.in_first_round(worker.name))
+                may_start = not (here and job.is_repeat and self.state.in_first_round(worker.name))
             return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
         if job.kind == "simulate":
             # A batch that has started may hold violations, which count only when it finishes.
@@ -350,7 +355,7 @@ class Controller:
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
-            pending.job.repeats or not (pending.job.is_run or pending.job.shrinks_on_hosts)
+            pending.job.is_repeat or not (pending.job.is_run or pending.job.shrinks_on_hosts)
             for pending in self.state.waiting
         )
 
@@ -416,8 +421,21 @@ class Controller:
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
         length_s = self._run_lengths_s[job.target]
+        if job.confirms:
+            run, length_s = self._at_own_settings(run, job, folder)
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
         return RunProcess(run, folder, folder, deadlines)
+
+    def _at_own_settings(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
+        """The plan and the length of a confirmation, whose schedule goes into `folder`.  Raises OSError."""
+        fast_job = self.state.totals.confirmations.open[job.confirms].job
+        fast = run.with_key(speedup.KEY, self.plan.target(fast_job.target).speedup or 1.0)
+        try:
+            schedule = speedup.stretched(written_schedule.load(self.folder / job.run / "schedule.json"), fast, 1.0)
+        except UsageError as error:
+            raise OSError(errno.EINVAL, error.message) from None
+        schedule.save(file := folder.absolute() / "schedule.json")
+        return with_schedule(run.with_key(speedup.KEY, 1.0), str(file)), schedule.expected_s
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         self.state.on_write_error(error)

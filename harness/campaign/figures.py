@@ -93,7 +93,8 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
     for at, job, counts in results.counted:
         if (job.backend, job.target) == (system.backend, system.target) and not job.canary:
             slot = verdicts.setdefault(min(number - 1, max(0, int(number * (at - first) / span_s))), Counter())
-            slot += Counter({word: getattr(counts, word) for word in ("invalid", "unknown", "valid", "aborted")})
+            words = ("invalid", "unknown", "unconfirmed", "valid", "aborted")
+            slot += Counter({word: getattr(counts, word) for word in words})
     marks = []
     for index, counted in sorted(verdicts.items()):
         worst = next((word for word in ("invalid", "unknown", "valid") if counted[word]), "aborted")

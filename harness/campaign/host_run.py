@@ -8,11 +8,13 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.fast_runs import UNCONFIRMED
 from onethrone.checker.history import HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
@@ -88,12 +90,15 @@ def _count(
     if not job.bug:
         outcome.longest = verdict.longest
     outcome.limited = Limited.of(verdict, outcome.folder)
+    outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
     outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
         failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
         failure.folder = outcome.folder
         outcome.failed(failure)
+    elif complete and {reason.code for reason in verdict.unknown} == {UNCONFIRMED}:
+        outcome.unknown, outcome.unconfirmed = 0, 1
     elif complete and verdict.valid == "unknown":
         outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
     if ending in ("failed", "late"):

@@ -94,6 +94,13 @@ class Job(msgspec.Struct, omit_defaults=True):
     """2 for a repeat, 3 for the repeat of that."""
     replaces: str = ""
     """The id of the aborted run whose place this one takes."""
+    confirms: _Name = ""
+    """The id of the fast run that this one repeats at the user's own settings.  `run` is the folder of that run."""
+
+    @property
+    def is_repeat(self) -> bool:
+        """Whether it settles what an earlier run left open."""
+        return bool(self.repeats or self.confirms)
 
     @property
     def is_run(self) -> bool:

@@ -82,8 +82,8 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "error", row.harness, row.folder, "harness")
         elif row.word == "unknown":
             add_result(case, "error", row.summary, row.folder, "unknown")
-        elif row.word == "aborted":
-            add_result(case, "skipped", "the campaign aborted it", row.folder)
+        elif row.word in ("aborted", "unconfirmed"):
+            add_result(case, "skipped", "the campaign aborted it" if row.word == "aborted" else row.summary, row.folder)
 
 
 def _simulator(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:

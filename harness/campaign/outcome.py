@@ -1,6 +1,7 @@
 """The outcome of a job: one run on hosts, or the sum of a batch of simulated runs.
 
-Each run is exactly one of `valid`, `invalid`, `unknown` or `aborted`. A run is *aborted* when the campaign itself
+Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harness.campaign.fast_findings`) or
+`aborted`. A run is *aborted* when the campaign itself
 stopped it, because the controller was killed or interrupted. It adds nothing to any sum but that of the disk space.
 If it had broken a promise by then, it is invalid, and counts like any other run.
 A run that hung, or in which the harness failed, is unknown and listed in `harness`.
@@ -26,6 +27,7 @@ from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.coverage import Coverage, add_counts
+from onethrone.harness.campaign.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.common import files
@@ -164,6 +166,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     valid: RunsOfJob = 0
     invalid: RunsOfJob = 0
     unknown: RunsOfJob = 0
+    unconfirmed: RunsOfJob = 0
     aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     seconds: Measure = 0.0
     """Total length of the runs; simulated time in the simulator."""
@@ -178,6 +181,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Of the runs without a planted bug."""
     limited: Limited = Limited()
     damaged: Damaged = Damaged()
+    misses: Misses = Misses()
+    suspected: Suspected = Suspected()
     known_limits: dict[str, RunsOfJob] = {}
     """Runs with an outage that a known limit covers, by the fault of the longest."""
 
@@ -188,23 +193,28 @@ class Tally(msgspec.Struct, omit_defaults=True):
     @property
     def completed(self) -> int:
         """The number of runs that have a verdict: all but the aborted ones."""
-        return self.valid + self.invalid + self.unknown
+        return self.valid + self.invalid + self.unknown + self.unconfirmed
 
     @property
     def word(self) -> str:
         """The verdict of a single run."""
-        return next((word for word in ("invalid", "unknown", "aborted", "valid") if getattr(self, word)), "unknown")
+        words = ("invalid", "unknown", "unconfirmed", "aborted", "valid")
+        return next((word for word in words if getattr(self, word)), "unknown")
 
     @property
     def remarks(self) -> str:
         """Sentences on what is shown, and is no failure; or nothing."""
         outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
         known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
-        return " ".join(filter(None, [known, self.limited.sentence, self.damaged.sentence]))
+        listed = (self.limited, self.damaged, self.suspected, self.misses)
+        return " ".join(filter(None, [known, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
         for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.unconfirmed += other.unconfirmed
+        self.misses += other.misses
+        self.suspected += other.suspected
         self.longest |= other.longest
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)

@@ -208,6 +208,17 @@ class CampaignState:
             if not repeat.word and name not in planned:
                 job = msgspec.structs.replace(repeat.job, repeats=name, attempt=repeat.job.attempt + 1, replaces="")
                 self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}"))
+        confirming = {pending.job.confirms for pending in self.totals.pending.values()}
+        for name, (fast, suspected) in self.totals.confirmations.open.items():
+            if name not in confirming:
+                self._plan_confirmation(fast, suspected.folder)
+
+    def _plan_confirmation(self, fast: Job, folder: str) -> None:
+        """It counts for the original of a fast twin, if the campaign runs that on hosts."""
+        original = self.plan.target(fast.target).twin_of
+        target = next((each.name for each in targets_on(self.plan, fast.worker) if each.name == original), fast.target)
+        job = msgspec.structs.replace(fast, target=target, confirms=fast.id, run=folder, repeats="", replaces="")
+        self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}", attempt=1))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         label = f"{job.target}, {job.servers} servers, fault set {job.fault_set}"
@@ -215,6 +226,7 @@ class CampaignState:
         if job.kind == "hosts":
             problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
             label += f", repeats {job.repeats}" if job.repeats else ""
+            label += f", repeats {job.confirms} at your own settings" if job.confirms else ""
             label += f", in place of {job.replaces}" if job.replaces else ""
             verdict = outcome.word + (" because of its hosts, so it is repeated" if outcome.repeat else "")
             self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")

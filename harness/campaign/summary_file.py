@@ -82,6 +82,8 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
+        **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
+        **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),
         **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
         **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),
     }
@@ -279,7 +281,15 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
 
 
 def _counts(counts: RunCounts) -> dict[str, Any]:
-    names = ("runs", "valid", "invalid", "unknown", "aborted", "harness")
+    names = (
+        "runs",
+        "valid",
+        "invalid",
+        "unknown",
+        "aborted",
+        "harness",
+        *(["unconfirmed"] if counts.unconfirmed else []),
+    )
     return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
 
 

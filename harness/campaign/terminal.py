@@ -27,7 +27,7 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
     """A line for each system, such as "etcd 3.4.23: 12 valid, 1 invalid (running h00014)"."""
     names, lines = by_system.names(plan, totals), []
     for (backend, target), counts in sorted(by_system.counts(plan, totals).items(), key=lambda item: item[0][::-1]):
-        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown")}
+        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown", "unconfirmed")}
         verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
         doing = ", ".join(dict.fromkeys(_activities(totals, backend, target)))
         name = f"{names[target]}, simulated" if backend == SIMULATOR else names[target]

@@ -15,6 +15,7 @@ import msgspec
 from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.fast_findings import Confirmations
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.systems import registry
@@ -43,6 +44,8 @@ class RunCounts(Tally):
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    codes: list[str] = msgspec.field(default_factory=list)
+    """Of a run that confirms a fast one: the codes of its violations."""
 
     def add(self, other: Self) -> None:
         self.harness += other.harness
@@ -220,6 +223,7 @@ class Totals:
         self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, RepeatedRun] = {}
         """By the id of the run that needed one."""
+        self.confirmations = Confirmations()
         self.aborted: dict[str, Job] = {}
         """By id, the aborted runs on hosts that have not been planned again."""
         self.assigned: dict[str, int] = {}
@@ -302,7 +306,7 @@ class Totals:
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
             self.aborted.pop(job.replaces, None)
-            if not (job.canary or job.repeats or job.replaces):
+            if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
 
@@ -328,11 +332,19 @@ class Totals:
             self.repeats[job.id] = RepeatedRun(job, runs)
         if job.repeats and not runs.aborted:
             self._replace(job, runs)
-        elif job.backend == HOSTS and runs.aborted and not job.repeats:
+        elif job.backend == HOSTS and runs.aborted and not job.is_repeat:
             self.aborted[job.id] = job
         self._count_failures(job, runs, at)
-        if job.backend == HOSTS and runs.valid and runs.bytes:
+        self._count_suspected(job, runs)
+        has_passed = runs.valid or (runs.unconfirmed and job.id not in self.confirmations.open)
+        if job.backend == HOSTS and has_passed and runs.bytes:
             self.passing[job.id] = job.target
+
+    def _count_suspected(self, job: Job, runs: RunCounts) -> None:
+        self.confirmations.note(job, runs.suspected)
+        if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
+            fast, result = self.confirmations.settle(job.confirms, runs.codes)
+            self.by_target[fast.backend, fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:
@@ -364,6 +376,7 @@ class Totals:
         if job.canary:
             return runs
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key
             if key not in self.groups and key not in {new.signature.key for new in runs.new}:

@@ -146,6 +146,8 @@ def _doubts(
         if unknown := system.counts.unknown:
             harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
             yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
+    for name in totals.confirmations.open:
+        yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
     if totals.stop_reason not in (None, "", TIME_UP):

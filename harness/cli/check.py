@@ -138,12 +138,12 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
     results = {result.name: result for result in verdict.results}
     for promise in dict.fromkeys(violation.promise for violation in verdict.worst_first):
         lines += ["", *_violations(results[promise], story)]
-    if verdict.limits:
-        lines += ["", *_set_aside("Overlaps that no lease can prevent", verdict.limits)]
-    if verdict.fast_misses:
-        lines += ["", *_set_aside("Waits that missed only the bound of the divided timeouts", verdict.fast_misses)]
-    if verdict.fault_damage:
-        lines += ["", *_set_aside("Consequences of data faults", verdict.fault_damage)]
+    for title, cases in {
+        "Overlaps that no lease can prevent": verdict.limits,
+        "Waits that missed only the bound of the divided timeouts": verdict.fast_misses,
+        "Consequences of data faults": verdict.fault_damage,
+    }.items():
+        lines += ["", *_set_aside(title, cases)] if cases else []
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if reasons := verdict.untestable.reasons:

@@ -100,11 +100,9 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
         return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
     if verdict.valid is False:
         return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again)))
-    if verdict.unconfirmed:
-        return [NextStep("Repeat it at your own settings", confirm_command(folder)), NextStep("Run it again", again)]
-    if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
+    if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.unknown} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
-    return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]
+    return [*([] if simulated else _variations(folder, verdict)), NextStep("Run it again", again)]
 
 
 def steps_after_import(path: Path) -> list[NextStep]:
@@ -121,8 +119,10 @@ def steps_after_import(path: Path) -> list[NextStep]:
     ]
 
 
-def _with_other_faults(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
+def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     plan, seed = folder / "plan.toml", verdict.run.get("seed")
+    if verdict.unconfirmed:
+        yield NextStep("Repeat it at your own settings", confirm_command(folder))
     if not _draws_faults(plan):
         return
     if verdict.valid is True:

@@ -63,6 +63,7 @@ def span_of(violation: Violation) -> tuple[int, int]:
 
 def headline(verdict: Verdict) -> dict[str, Any]:
     """The verdict as the top of the page states it."""
+    misses = [_damage_row(miss, verdict) for miss in verdict.fast_misses]
     fault_damage = {
         "fault_damage_text": visible(verdict.fault_damage_text),
         "fault_damage": [_damage_row(damage, verdict) for damage in verdict.fault_damage],
@@ -73,7 +74,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "details": visible(verdict.details),
         "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
-        **({"fast_misses": [_damage_row(miss, verdict) for miss in verdict.fast_misses]} if verdict.fast_misses else {}),
+        **({"fast_misses": misses} if misses else {}),
     } | (fault_damage if verdict.fault_damage else {})
 
 

@@ -5,7 +5,7 @@ order of the scheduler's decisions.  Requests are sent from a thread pool of fix
 a host that does not answer occupies one of them until the deadline.
 
 At a condition (`nemesis.timeline`), the driver polls the `Watch` for the run's kind of election.  It also asks before
-every other step: while a fast run is late (`checker.fast_runs`), the faults are held, and the storm is that much shorter.
+every other step: while a fast run is late (`checker.fast_runs`), the faults are held, and the storm gets shorter.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of

@@ -390,7 +390,21 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     value = speedup.with_allowance(value, plan)
     stated = bounds | {"client_timeout_s": plan.workload.deadline_s}
     value = latency.with_latency(value, plan.nemesis, [name for name, bound_s in stated.items() if bound_s])
+    if plan.time.speedup > 1:
+        own = plan.with_key(speedup.KEY, 1.0)
+        value = _with_own_bounds(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
+
+
+def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
+    """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
+    names = ("convergence_s", "stepping_down_s")
+    fast_bounds = {name: fast["bounds"][name] for name in names}
+    bounds = fast["bounds"] | {name: max(fast["bounds"][name], own["bounds"][name]) for name in (*names, "boot_s")}
+    if lease := fast.get("lease"):
+        fast_bounds["takeover_s"] = lease["takeover_s"]
+        fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}
+    return fast | {"speedup": factor, "bounds": bounds, "fast_bounds": fast_bounds, "why": fast["why"] | own["why"]}
 
 
 def _kinds_of(schedule: Schedule) -> list[str]:
