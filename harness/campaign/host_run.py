@@ -62,7 +62,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     else:
         outcome.folder = problem.folder
         try:
-            verdict = _verdict_of(run, ending)
+            verdict = recheck(run)
         except (HistoryError, InvalidValue) as error:
             problem.why = f"its history cannot be judged: {error}"
             outcome.judged("unknown")
@@ -76,16 +76,6 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     outcome.starved = pool.starved(codes)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
-
-
-def _verdict_of(run: Path, ending: str) -> Verdict:
-    """A complete run has checked its own history.  Raises HistoryError and InvalidValue."""
-    saved = verdict_file.read(run / "results.json")
-    verdict = saved if saved and ending == "complete" else recheck(run)
-    if saved is None:
-        with warn_on_error(f"{run}: the verdict cannot be written"):
-            verdict_file.write(verdict, run / "results.json")
-    return verdict
 
 
 def _count(
@@ -125,6 +115,9 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
+    if not (run / "results.json").exists():
+        with warn_on_error(f"{run}: the verdict cannot be written"):
+            verdict_file.write(verdict, run / "results.json")
     passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
     report_run(run, verdict, link_logs=not passed)
     if passed:
