@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from onethrone.harness import UnusableHosts, joined
@@ -71,7 +71,8 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             progress.log(f"making {spec.text}")
         hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
-        reports = _check(hosts, plan.hosts)
+        checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
+        reports = check_hosts(checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
         ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
@@ -90,15 +91,8 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             }
             for report in reports
         }
+        capabilities |= {name: capabilities[checked[0]] for name in hosts.names[len(checked) :]}
         yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep)
-
-
-def _check(hosts: Hosts, plan: HostsPlan) -> list[HostReport]:
-    """A report for each host.  A check starts dozens of processes, so hosts that are alike share one."""
-    reports = check_hosts(
-        hosts.names[:1] if hosts.alike else hosts.names, hosts.ssh_config, plan.ssh, directory=plan.directory
-    )
-    return reports + [replace(reports[0], host=name) for name in hosts.names[len(reports) :]]
 
 
 def check_together(
