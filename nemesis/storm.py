@@ -34,6 +34,8 @@ The rules:
     cannot step down, so this cut makes sure that every run tests `stepping-down`.
 11. A fault that changes data (`Kind.alone`) has a round of its own after a burst.  All of them hit one server, since
     nothing shows when a server has recovered what it lost.  So the others always have a quorum with all their data.
+12. A fast run (`Pace.speedup`) has shorter bursts, and no long fault: back-offs do not scale, so a short one would show
+    nothing.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -64,6 +66,8 @@ HELD_TARGETS = (("leader", "leader"), ("leader", "leader"), ("leader", "leader",
 """The targets of the held faults after each burst, in turn."""
 GAP, DETECTED = 1 / 3, 1.2
 """The least time between two rounds, and the time by which a failure is surely noticed, as multiples of `detect_s`."""
+SPARE_S, SPARE_MIN_S = 1.0, 0.25
+"""The time that a burst has beyond failure detection; and the least in a fast run, since processes start no faster."""
 PERMANENT_APART_S = 0.1
 TEMPLATE_DETECT_S = 1.5
 """The timeout for which kinds draw their parameters."""
@@ -139,12 +143,24 @@ class Pace(NamedTuple):
         settle_s: About how long the ensemble takes to converge after a burst.
         recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
         restart_s: How long servers that start together take to elect a leader; 0 if unknown.
+        speedup: The factor by which the system's timeouts were divided.
     """
 
     detect_s: float = 1.5
     settle_s: float = SETTLE_S
     recovery_s: float | None = None
     restart_s: float = 0.0
+    speedup: float = 1.0
+
+    @property
+    def spare_s(self) -> float:
+        """See `SPARE_S`."""
+        return max(SPARE_MIN_S, SPARE_S / self.speedup)
+
+    @property
+    def fault_s(self) -> float:
+        """The time that a burst has for its faults."""
+        return DETECTED * self.detect_s + self.spare_s
 
 
 class Variety(NamedTuple):
@@ -206,9 +222,9 @@ def draw(
     majority_s, full_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
-    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), detect_s)
+    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), pace)
     if variety.triggers and variety.events:
-        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, variety)
+        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, pace, variety)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -231,7 +247,8 @@ def _singles(seed: int, servers: int, usable: Collection[str], duration_s: float
     recovery_s = min(30.0, duration_s / 5) if pace.recovery_s is None else pace.recovery_s
     storm_s = duration_s - WARM_UP_S - 2 * recovery_s
     room_s = storm_s - _burst_s(pace)
-    singles = _long(random.Random(f"long {seed} {servers}"), usable, min(storm_s / 2, room_s))
+    long_s = min(storm_s / 2, room_s) if pace.speedup == 1 else 0.0
+    singles = _long(random.Random(f"long {seed} {servers}"), usable, long_s)
     room_s -= sum(fault.for_s or 0 for fault in singles)
     return singles + _restarting(random.Random(f"restart {seed} {servers}"), usable, pace.restart_s, room_s)
 
@@ -247,18 +264,18 @@ class Round(NamedTuple):
     """Whether no fault of another round may overlap it."""
 
 
-def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], detect_s: float) -> Iterator[Round]:
+def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], pace: Pace) -> Iterator[Round]:
     """Rounds without end.  The times of each count from its own beginning."""
     deposing_pool, pool = TemplatePool(rng, deposing(), usable), TemplatePool(rng, others(), usable)
     held_pools = {target: TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
     alone_pool = TemplatePool(rng, alone(), usable)
-    fault_s, gap_s = _fault_s(detect_s), GAP * detect_s
+    detect_s, fault_s, gap_s = pace.detect_s, pace.fault_s, GAP * pace.detect_s
     for number, targets in enumerate(itertools.cycle(HELD_TARGETS)):
         first = deposing_pool.next() or pool.next()
         rest = [pool.next() for _ in range(rng.choice(OTHERS_IN_BURST))]
         faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
         if first:
-            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
+            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s))
         yield Round(faults, gap_s, burst=True)
         if template := alone_pool.next():
             yield Round([_timed(rng, template, 0, fault_s)], DETECTED * detect_s, alone=True)
@@ -296,14 +313,9 @@ def starting_at(at_s: float, faults: Sequence[Fault]) -> list[Fault]:
     ]
 
 
-def _fault_s(detect_s: float) -> float:
-    """The time that a burst has for its faults."""
-    return DETECTED * detect_s + 1.0
-
-
 def _burst_s(pace: Pace) -> float:
     """About how long a burst takes, until the cluster has converged."""
-    return 0.4 + _fault_s(pace.detect_s) + pace.settle_s
+    return 0.4 + pace.fault_s + pace.settle_s
 
 
 def _check_duration(duration_s: float, pace: Pace) -> None:
@@ -392,23 +404,23 @@ def _restarting(rng: random.Random, usable: Collection[str], restart_s: float, r
     return [_timed(rng, rng.choice(templates), 0, for_s)] if templates and 0 < for_s <= room_s else []
 
 
-def _with_triggers(rng: random.Random, rounds: Iterable[Round], detect_s: float, variety: Variety) -> Iterator[Round]:
+def _with_triggers(rng: random.Random, rounds: Iterable[Round], pace: Pace, variety: Variety) -> Iterator[Round]:
     """The rounds, with some faults of bursts waiting for events, also for those of the election after the burst."""
-    until_s = _fault_s(detect_s) + detect_s
     for round_ in rounds:
-        rest = [_triggered(rng, fault, until_s, variety.triggers, variety.events) for fault in round_.faults[1:]]
+        rest = [_triggered(rng, fault, pace, variety.triggers, variety.events) for fault in round_.faults[1:]]
         yield round_._replace(faults=round_.faults[:1] + rest)
 
 
-def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: float, events: Sequence[str]) -> Fault:
+def _triggered(rng: random.Random, fault: Fault, pace: Pace, probability: float, events: Sequence[str]) -> Fault:
     """The fault, or one half as long that waits for an event as long as its burst has time for it."""
     eligible = fault.targets in ONE_SERVER and fault.shape in ("", *SHAPES_THAT_WAIT)
     if fault.for_s is None or not eligible or rng.random() >= probability:
         return fault
     for_s = round(fault.for_s / 2, 3)
     after_ms = rng.choice((0, 0, log_uniform(rng, 1, 200)))
+    until_s = pace.fault_s + pace.detect_s
     within_s = round(min(WAIT_MAX_S, until_s - fault.at_s - for_s - after_ms / 1000) - 0.001, 3)
-    if within_s < WAIT_MIN_S:
+    if within_s < WAIT_MIN_S * pace.spare_s / SPARE_S:
         return fault
     when = When(rng.choice(events), rng.choice(("", "voter")), after_ms=float(after_ms), within_s=within_s)
     return replace(fault, for_s=for_s, targets=REPORTER, when=when)

@@ -46,7 +46,7 @@ def draw(
         duration_s,
         capabilities=capabilities,
         kinds=kinds,
-        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s),
+        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s, run_op.speedup),
         variety=variety,
         tolerated_failures=run_op.quorums().tolerated_failures(),
         isolate_leader=isolate_leader,
