@@ -49,6 +49,8 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
+from onethrone.nemesis.injector.actions import STEP_DOWN_S
+from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
 from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
@@ -59,6 +61,11 @@ CLOCK_ACTIONS = {kind.request["do"] for kind in KINDS.values() if kind.effect ==
 
 ANSWER_S = 10.0
 """Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
+
+LAST_STOP_S = 2.0
+"""Seconds that the leader has to exit at the end of a run, once its followers are gone."""
+FAST_WAIT_MIN_S = 1.0
+"""The least time that a server of a fast run has to stop, or to step down: neither gets faster beyond a point."""
 
 INIT_GRACE_S = 10.0
 """Seconds that a command of `ServerSpec.init` has to say why it failed, beyond the time that it may retry."""
@@ -121,6 +128,9 @@ class Deployment:
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
         self._seed = plan.seed
+        self._stop_s, self._step_down_s = (
+            max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
+        )
         self._latency = latency.as_fault(plan.nemesis, list(cluster.remotes))
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
@@ -340,6 +350,8 @@ class Deployment:
             "clock_backend": command.clock_backend,
             "supervisor": command.takes_wrappers,
         }
+        if host not in self._candidates:  # a candidate may need its time to release the lease
+            server |= {"stop_s": self._stop_s, "step_down_s": self._step_down_s}
         snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
         if snapshots or host in self._cluster.hosts_with(SECCOMP):
             server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
@@ -373,13 +385,20 @@ class Deployment:
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
 
     def stop_servers(self, deadline_s: float) -> None:
-        """Stop every server gracefully; one that does not exit is killed by its injector.  Candidates go first."""
+        """Stop every server gracefully; one that does not exit is killed by its injector.
+
+        Candidates go first, and the leader goes last.  Otherwise it might hand over its leadership, which is no
+        election under test, or wait for a successor that has exited: etcd does for 7 s.
+        """
         self._status_poller.stop()
         self._probations.stop()
-        stop = Request(do="stop", how="stop")
-        servers = [host for host in self._injectors if host not in self._candidates]
+        stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
+        followers = [host for host in self._injectors if host not in self._candidates and host != leader]
         answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)
-        answers |= self._injectors.send_all(dict.fromkeys(servers, stop), deadline_s)
+        answers |= self._injectors.send_all(dict.fromkeys(followers, stop), deadline_s)
+        if leader is not None:
+            stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
+            answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)

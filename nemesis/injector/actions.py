@@ -44,7 +44,7 @@ from onethrone.nemesis.injector.volume import Volume
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
 STEP_DOWN_S = 5.0
-"""Maximum seconds for a server to answer a request to step down."""
+"""Maximum seconds for a server to answer a request to step down, unless its definition has `step_down_s`."""
 ANSWER_BYTES = 400
 """Maximum bytes of that answer in the evidence."""
 DRIFT_STEP_S = 0.05
@@ -140,6 +140,8 @@ class NetAction(Action):
         super().__init__(host)
         self._toggles: dict[str, list[int]] = {}
         self._lines: dict[str, Line] = {}
+        self._impaired_since = 0.0
+        """When this host last had no fault of the network, by `time.monotonic`."""
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, port = request["fault"], net.check_port(request["port"]) if "port" in request else 0
@@ -153,6 +155,8 @@ class NetAction(Action):
         yield from ()
         packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
         fault = net.NetFault(links, port=port, clients=clients)
+        if not self.host.rules.faults:
+            self._impaired_since = time.monotonic()
         if request.get("backend") == BACKEND:
             fault = fault._replace(line=self._start_line(request, fault))
         else:
@@ -228,8 +232,9 @@ class NetAction(Action):
         if fault_id in self.host.rules.faults:
             addresses = self.host.rules.faults[fault_id].links
             verified.update(self.host.rules.set(fault_id, None))
-            silent = tcp_retries.long_backoffs(addresses)
-            if silent:
+            # TCP waits no longer than it has failed, and the kernel takes 20 ms to list its connections.
+            may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000
+            if may_back_off and (silent := tcp_retries.long_backoffs(addresses)):
                 verified["silent_ms"] = silent
         if fault_id in self._lines:
             verified.pop("bytes", None)  # no rule counts a line's packets
@@ -626,7 +631,7 @@ class StepDownAction(Action):
                 process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             except OSError as error:
                 raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-            until = time.monotonic() + DEADLINES.scaled(STEP_DOWN_S)
+            until = time.monotonic() + DEADLINES.scaled(server.definition.get("step_down_s", STEP_DOWN_S))
             while process.poll() is None and time.monotonic() < until:
                 yield 0.005
             if process.poll() is None:

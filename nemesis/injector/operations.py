@@ -4,13 +4,13 @@ The model.  A request with a `fault` starts one, and an action applies it (`neme
 everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "clock_backend", "stop_s", "clck",
-                "step_down", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
+                "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
                 "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             one that somebody else runs (`nemesis.injector.attached`)
-    stop        {"how": "stop" | "kill"}                    stop the server permanently; not a fault
+    stop        {"how": "stop" | "kill", "stop_s"}          stop the server permanently; not a fault
     undo        {"fault"}
     disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
     undo-all, status, capabilities
@@ -95,7 +95,10 @@ class Operations:
 
     def _stop(self, request: dict[str, Any]) -> Operation:
         try:
-            return (yield from self.host.server(request).end("kill" if request.get("how") == "kill" else "stop"))
+            server = self.host.server(request)
+            if "stop_s" in request:
+                server.definition["stop_s"] = request["stop_s"]
+            return (yield from server.end("kill" if request.get("how") == "kill" else "stop"))
         finally:
             self.host.update_watchdog()  # of a server that did not start again, too
 
