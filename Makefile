@@ -129,6 +129,9 @@ gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeep
 pace: host-packages test-packages ## Elections a minute, beside those of the command in OLD (20 minutes, on a quiet machine)
 	$(BIN)/python -m tests.benchmarks.pace $(if $(OLD),--old '$(OLD)')
 
+nights: host-packages test-packages ## Leaderships an hour and time to a bug in campaigns, beside OLD (100 minutes, quiet)
+	$(BIN)/python -m tests.benchmarks.nights $(if $(OLD),--old '$(OLD)')
+
 SEEDS ?= 1000000
 
 referee: compiled ## Compare the checkers with the referee on SEEDS random histories (2 hours)

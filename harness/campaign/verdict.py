@@ -13,7 +13,7 @@ A target with `expect = "violation"` is meant to fail (a planted bug, a release 
 make the campaign invalid, and their absence makes it unknown.
 
 Aborted runs do not affect the verdict, unless they broke a promise. A run that is unknown because of its hosts counts
-until its one repeat replaces it.
+until its repeat replaces it.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
     runner       `Series`: one run after another in a folder, which the next command can resume
     process      `RunProcess`: one run in a child process; it never blocks, so a caller may poll several
+    pool         `Pool`: how many labs this machine has room for
     child        any child process, with a deadline for its current step
     deadlines    the deadline of each phase of a run
     record       what a series remembers of a run

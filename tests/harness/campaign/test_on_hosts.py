@@ -1,4 +1,4 @@
-"""A campaign on lab hosts: its controller is killed in the middle of a run, and resumed; nothing is left behind."""
+"""A campaign on lab hosts: its controller is killed while two labs are busy, and resumed; nothing is left behind."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PLAN = """
 name = "short"
 [hosts]
 ensembles = ["lab:3"]
-jobs = 1
+jobs = 2
 [simulator]
 processes = 0
 [canary]
@@ -85,23 +85,24 @@ def killed(process: Any, campaign: Path, when: Callable[[], Any]) -> list[Path]:
     return created
 
 
-def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_that_run_once(tmp_path: Path) -> None:
+def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborted_run_again(tmp_path: Path) -> None:
     (tmp_path / "short.toml").write_text(PLAN)
     results, log = tmp_path / "results", tmp_path / "log"
     process = start_campaign(tmp_path / "short.toml", "--results", results, "--for", "1h", log=log)
     try:
         campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
-        created = killed(process, campaign, lambda: storm(campaign))
+        created = killed(process, campaign, lambda: len(storm(campaign)) >= 2)
     finally:
         process.kill()
-    assert created
+    assert len(created) == 2
     until(lambda: not any(directory.exists() for directory in created), "the lab's supervisor swept it")
-    (history,) = storm(campaign)
-    check(history)  # it can be read, up to the cut
+    for history in storm(campaign):
+        check(history)  # it can be read, up to the cut
 
     process = start_campaign("--resume", campaign, "--for", "1h", log=log)
     try:
         until(lambda: canaries_found(campaign), "the canary, whose run was cut, is found")
+        created = labs_of(children(campaign))
         process.send_signal(signal.SIGINT)
         process.wait(120)
     finally:
@@ -109,10 +110,13 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
     ids = [entry["id"] for entry in entries(campaign, "count")]
     assert len(ids) == len(set(ids))
     result = {entry["id"]: entry["why"] for entry in entries(campaign, "end")}
-    assert result["h00001"] == "interrupted"
+    assert result["h00001"] == result["h00002"] == "interrupted"
+    jobs = [entry["job"] for entry in entries(campaign, "plan")]
+    assert [job["seed"] for job in jobs if job.get("replaces") == "h00002"] == [jobs[1]["seed"]]
     actual = summary(campaign)
     assert actual["sessions"] == 2
     assert actual["harness_failed"] == 0
+    assert not any(directory.exists() for directory in created)
     until(lambda: not children(campaign), "nothing is left")
 
 
