@@ -8,7 +8,8 @@ The rules:
 1.  A twin is as fast as its system allows, unless the plan gives a speedup.  A target with a speedup of its own has no
     twin.  By default, neither has one that is meant to fail, nor our own server, which has the simulator.
 2.  Twins run first, and each gets `FAST_TIMES` as much time as its original.
-3.  The originals' first runs may take half of the campaign together.  If they need more, the longest are left out.
+3.  The originals' first runs may take half of the time that those of the other targets leave.  If they need more, the
+    longest are left out.
 
 Example: etcd's runs take 72 s with their labs, and those of `etcd-fast` 52 s.  So `etcd-fast` gets a share of 6.
 """
@@ -60,10 +61,11 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         return plan, notices
     lengths_s = plans.run_lengths_s(replace(plan, targets=(*twins.values(), *plan.targets)))
     takes_s = {name: length_s + OVERHEAD_S for name, length_s in lengths_s.items()}
-    left_out = list(_too_long({name: takes_s[name] for name in twins}, plan.length_s))
+    others_s = sum(run_s for name, run_s in takes_s.items() if name not in twins)
+    left_out = list(_too_long({name: takes_s[name] for name in twins}, plan.length_s - others_s))
     notices += [
-        f"{name} is not tested at its own settings: a run takes about {durations.text(takes_s[name])}, and such runs "
-        "get half of a campaign at most"
+        f"{name} is not tested at its own settings: a run takes about {durations.text(takes_s[name])}, "
+        "which is too much of so short a campaign"
         for name in left_out
     ]
     originals = (_original(target, target.name in twins, target.name in left_out) for target in plan.targets)

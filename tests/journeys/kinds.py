@@ -83,6 +83,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "explored": explored,
     "shrunk": shrunk,
     "real system": partial(unpack, "real-system"),
+    "fast": partial(unpack, "fast"),
     "many groups": partial(unpack, "many-groups"),
     "TOML system": partial(unpack, "toml-system"),
     "TOML system, untrusted": partial(unpack, "toml-system"),

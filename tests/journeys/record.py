@@ -135,6 +135,10 @@ def real_system() -> None:
     _run("--system pysyncobj@0.3.14 --seed 1", 1)
 
 
+def fast() -> None:
+    _run("--system pysyncobj@0.3.14 --speedup 5 --seed 1", 1)
+
+
 def many_groups() -> None:
     _run("--system nats@2.12.3 --set streams=2 --kinds step-down,stop --seed 1", 1)
 
@@ -197,6 +201,7 @@ RECORDINGS = {
         own_server,
         interrupted,
         real_system,
+        fast,
         many_groups,
         toml_system,
         lease,

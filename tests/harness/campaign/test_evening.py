@@ -40,12 +40,12 @@ def dry_run(capsys: Capture, *words: str) -> Any:
 
 
 def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
-    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h")
+    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
     (etcd,) = forecast["targets"]
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_each_s"]) == ("", 0, 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd: about 8 runs of 60 s on a,b,c", "servers: 3\n", "5 min in all"):
+    for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
     assert "without clock: " in command(capsys, "campaign", "--system", "mongodb", "--for", "1h", "--dry-run")[1]
     assert "and many cannot" not in out
@@ -70,7 +70,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
-    _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "10m")
+    _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1")
     assert "n1 cannot do delay: its kernel has no netem" in err
     assert "etcd: the campaign cannot test the promises votes, stored" in err
     night = Path("results/latest")
@@ -160,13 +160,13 @@ def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, ca
 
 
 def test_options_override_a_plan(capsys: Capture) -> None:
-    command(capsys, "campaign", "--init", "--system", "etcd")
+    command(capsys, "campaign", "--init", "--system", "etcd", "--speedup", "1")
     (etcd,) = dry_run(capsys, "--hosts", "lab:3", "--hosts", "a,b,c", "--time-limit", "48", "--for", "1h")["targets"]
     assert (etcd["hosts"], etcd["servers"], etcd["runs"]) == (["lab:3", "a,b,c"], [3], 120)
 
 
 def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
-    systems = ("--system", "onethrone", "--system", "etcd")
+    systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1")
     code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
     assert code == 254
     assert err.startswith("onethrone: etcd would get no run on hosts in 3 min 20 s")

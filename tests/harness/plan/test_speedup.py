@@ -63,7 +63,9 @@ def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     assert run_op(plan.replace(bounds=BoundsPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
 
 
-@pytest.mark.parametrize("system", [*registry.names(), "zookeeper,n3=onethrone", *map(str, LEASES.glob("k*ed.toml"))])
+@pytest.mark.parametrize(
+    "system", [*registry.names(), "zookeeper,n3=onethrone", *map(str, LEASES.glob("*corrected.toml"))]
+)
 def test_every_system_runs_at_its_fastest_and_within_its_own_bounds(system: str) -> None:
     own = planned(system=system)
     fast = checks.check(own.with_key(speedup.KEY, speedup.fastest(own)), "")
