@@ -60,7 +60,8 @@ def _liveness(results: Collection[Result]) -> list[Result]:
 
 
 def _is_same_outage(one: Violation, other: Violation) -> bool:
-    return one.group == other.group and (other.since or 0) <= one.time <= (other.until or 0)
+    is_alike = (one.promise, one.group) == (other.promise, other.group)
+    return is_alike and (other.since or 0) <= one.time <= (other.until or 0)
 
 
 def describe(speedup: float, results: Collection[Result], listed: Sequence[Violation]) -> str:

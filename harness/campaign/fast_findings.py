@@ -51,8 +51,8 @@ class Misses(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.runs:
             return ""
         return (
-            f"In {plural(self.runs, 'run')}, a wait of up to {format_duration(self.longest_s)} missed the bound of the "
-            "divided timeouts, but not that of your own settings. That is no failure."
+            f"In {plural(self.runs, 'run')}, a wait missed the bound of the divided timeouts, but not that of your own "
+            f"settings. That is no failure. The longest took {format_duration(self.longest_s)} ({self.folder})."
         )
 
 

@@ -25,7 +25,7 @@ class Highlights(NamedTuple):
     target: str
     slowest_ms: list[float]
     longest_s: tuple[float | None, ...]
-    """The fields of `LongestTimes`, and the longest overlap that no lease can prevent."""
+    """The fields of `LongestTimes`, the longest overlap that no lease can prevent, and the longest fast miss."""
     errors: set[str]
     """The signatures of the errors that its servers reported."""
 
@@ -33,7 +33,8 @@ class Highlights(NamedTuple):
     def of(cls, target: str, outcome: JobOutcome) -> Highlights:
         slowest_ms = [election.ms for election in outcome.coverage.slowest[:SLOWEST]]
         errors = {error.signature for error in outcome.reported_errors}
-        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), outcome.limited.longest_s), errors)
+        listed_s = (outcome.limited.longest_s, outcome.misses.longest_s)
+        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), *listed_s), errors)
 
 
 def next_to_remove(runs: Mapping[str, Highlights]) -> str:

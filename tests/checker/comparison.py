@@ -17,7 +17,7 @@ from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_TESTED, UNKNO
 from tests.checker.referee.client_reads import Reads
 from tests.checker.referee.client_values import exposed_writes
 from tests.checker.referee.cluster import read
-from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Trial, has_lease
+from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Trial, broken_at_fast_bounds, has_lease
 
 LABELS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
 Verdicts = dict[str, str]
@@ -79,6 +79,10 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     except HistoryError:
         return referee, [Kind("verdict", "no history", referee["verdict"])]
     kinds = differences(verdict_labels(verdict), referee)
+    if ops[0]["value"].get("fast_bounds"):
+        missed, listed = broken_at_fast_bounds(read(path)), {miss.promise for miss in verdict.fast_misses}
+        kinds += [Kind(name, "a fast miss", "none") for name in listed - missed]
+        kinds += [Kind(name, "no fast miss", "one") for name in missed - listed if referee["verdict"] == VALID]
     if isinstance(trial, LeaseTrial):
         return referee, kinds or lease_differences(verdict, trial)
     reads = next(result.stats for result in verdict.results if result.name == "linearizable-reads")
@@ -100,7 +104,8 @@ def lease_differences(verdict: Verdict, trial: LeaseTrial) -> list[Kind]:
     kinds = [
         Kind(name, "some violations", "others")
         for name, judgment in trial.judgments.items()
-        if sorted((one.code, one.time) for one in results[name].violations) != sorted(judgment.violations)
+        if sorted((one.code, one.time) for one in (*results[name].violations, *results[name].unconfirmed))
+        != sorted(judgment.violations)
     ]
     if exclusion := trial.judgments.get("mutual-exclusion"):
         limits = sorted((limit.since or 0, limit.until or 0, limit.excuse or "") for limit in verdict.limits)

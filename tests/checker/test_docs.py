@@ -46,6 +46,7 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.EnsembleSettings,
         schema.QuorumRule,
         schema.Bounds,
+        schema.FastBounds,
         schema.Phase,
         schema.State,
         schema.Started,

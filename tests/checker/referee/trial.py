@@ -33,12 +33,22 @@ JUDGES = {
 PROMISES = (*JUDGES, "no-crash")
 JUDGED = (*PROMISES, "verdict")
 LEASE_PROMISES = ("mutual-exclusion", "fencing-tokens", "lease-expiry", "takeover")
+LIVENESS = ("convergence", "gray-failures", "stepping-down", "availability", "takeover")
 
 
 def judge(path: Path) -> dict[str, str]:
     """The verdict on each judged promise, and on the run as a whole ("verdict")."""
     ops = read(path)
     return (LeaseTrial(ops) if has_lease(ops) else Trial(ops)).verdicts()
+
+
+def broken_at_fast_bounds(ops: list[Value]) -> set[str]:
+    """The promises of liveness that a fast run may have broken, if its `fast_bounds` were the ones that count."""
+    run, fast = ops[0]["value"], dict(ops[0]["value"]["fast_bounds"])
+    lease = {"lease": run["lease"] | {"takeover_s": fast.pop("takeover_s")}} if has_lease(ops) else {}
+    ops = [ops[0] | {"value": run | lease | {"bounds": run["bounds"] | fast}}, *ops[1:]]
+    judged = (LeaseTrial(ops) if lease else Trial(ops)).verdicts()
+    return {name for name in LIVENESS if judged.get(name) in (INVALID, DAMAGE_OR_BUG)}
 
 
 def has_lease(ops: list[Value]) -> bool:
@@ -153,6 +163,8 @@ class LeaseTrial:
 
     def verdicts(self) -> dict[str, str]:
         judged = {name: judgment.label for name, judgment in self.judgments.items()}
+        if self.run.value.get("speedup", 1) > 1:
+            judged |= {name: UNKNOWN for name in ("mutual-exclusion", "lease-expiry") if judged.get(name) == INVALID}
         if INVALID in judged.values():
             return judged | {"verdict": INVALID}
         too_little = not judged or not self.run.lead_moved or not self.has_long_fault()

@@ -36,13 +36,13 @@ class Lines(Progress):
 class World(Recorder):
     """A store and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
 
-    def __init__(self, path: Path, unjudged: tuple[str, ...] = ()) -> None:
+    def __init__(self, path: Path, unjudged: tuple[str, ...] = (), **more: Any) -> None:
         super().__init__(path)
         self.tick = -100
         """Tenths of a second."""
         ensemble = {host: {"sid": sid, "role": "candidate"} for sid, host in enumerate(CANDIDATES, 2)}
         value = {"settings": {}, "ensemble": {"s": {"sid": 1}} | ensemble, "bounds": {"convergence_s": 6, "boot_s": 3}}
-        run = msgspec.convert(value | {"unjudged": unjudged}, RunOp)
+        run = msgspec.convert(value | {"unjudged": unjudged} | more, RunOp)
         self.progress = Lines()
         self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
         self.watch = LeaseWatch(self, self.monitor, run, LEASE)
@@ -318,3 +318,20 @@ def test_only_the_next_fault_waits_for_a_candidate_that_is_not_ready(
         world.report("b", "ready", ready=answer)
     assert world.wait() == ("converged", end_s)
     assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.takeover_s)
+
+
+@pytest.mark.parametrize(("new_begins_s", "late_s"), [(2.5, []), (7, [4, 7]), (FOREVER, [4, 10])])
+def test_a_fast_run_is_late_from_its_fast_bound_until_a_takeover_or_the_users_own_bound(
+    tmp_path: Path, new_begins_s: float, late_s: list[int]
+) -> None:
+    fast = {"convergence_s": 6, "stepping_down_s": 6, "takeover_s": 3}
+    with contextlib.closing(
+        World(tmp_path / "history.jsonl", lease=msgspec.to_builtins(LEASE), fast_bounds=fast)
+    ) as world:
+        world.acts = {"a": (0, 1), "b": (new_begins_s, FOREVER)}
+        world.start("partition", "acting")
+        times_s = []
+        for tick in range(1, 200):
+            world.until(tick / 10)
+            times_s += [round(tick / 10)] * world.watch.is_late()
+    assert times_s[:1] + times_s[-1:] == late_s

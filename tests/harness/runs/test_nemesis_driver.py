@@ -164,6 +164,33 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
     assert ("for the cluster to converge" in capsys.readouterr().err) is is_named
 
 
+def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
+    events: list[str] = []
+
+    class LateCluster:
+        def is_late(self) -> bool:
+            """Three times after each step."""
+            is_late = bool(events) and events[-3:] != ["late"] * 3
+            events.extend(["late"] * is_late)
+            return is_late
+
+        def catch_up(self) -> None:
+            pass
+
+    class Steps(Recorder):
+        def note(self, process: Any, type: Any, *arguments: Any, **keywords: Any) -> Op:
+            events.extend(["step"] * (type == "invoke"))
+            return super().note(process, type, *arguments, **keywords)
+
+    record, progress = Steps(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    schedule = Schedule.storm_only([Fault("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
+    watch: Any = LateCluster()
+    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch).run()
+    record.close()
+    assert events[:5] == ["step", "late", "late", "late", "step"]
+
+
 def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     schedule = Schedule(
         seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(FREEZE,)

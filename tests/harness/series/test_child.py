@@ -89,3 +89,16 @@ def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: 
             history.append(process, "info", "kill", {}, time=0)
             timer.read(tmp_path / "history.jsonl")
             assert steps.count("the schedule") == deadlines_set
+
+
+@pytest.mark.parametrize("is_fast", [False, True])
+def test_the_schedule_of_a_fast_run_has_time_for_the_users_own_bounds(tmp_path: Path, is_fast: bool) -> None:
+    allowed_s: list[float] = []
+    timer = PhaseTimer(Plan(), DEADLINES, lambda seconds, _: allowed_s.append(seconds))
+    run = {"ensemble": {}, "settings": {}, "bounds": {"convergence_s": 9000, "stepping_down_s": 1}}
+    fast = {"fast_bounds": {"convergence_s": 9, "stepping_down_s": 1}} if is_fast else {}
+    with Writer(tmp_path / "history.jsonl") as history:
+        history.append("controller", "info", "run", run | fast, time=0)
+        history.append("controller", "info", "phase", {"phase": "calm"}, time=0)
+        timer.read(tmp_path / "history.jsonl")
+    assert (allowed_s[-1] > 4 * 9000) is is_fast

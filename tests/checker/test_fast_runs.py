@@ -1,0 +1,158 @@
+"""What counts in a run whose timeouts were divided, and when its faults are held (docs/judging.md, "Fast runs")."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.convergence_watch import ConvergenceWatch
+from onethrone.checker.custom import Violation
+from onethrone.checker.history import Op
+from onethrone.checker.promises import convergence, stepping_down
+from onethrone.checker.verdict import check
+from onethrone.harness.results import run_op, verdict_file
+from tests.checker.comparison import GENERATORS, compare_file
+from tests.checker.lease_story import LeaseStory, handover
+from tests.checker.story import Story, cut, good
+from tests.checker.test_convergence_watch import about, leader_cut_off, led
+from tests.checker.test_custom import judged, no_put_fails, with_put
+
+FAST: dict[str, Any] = {
+    "speedup": 10,
+    "bounds": {"convergence_s": 12, "stepping_down_s": 6, "detection_s": 0.2},
+    "fast_bounds": {"convergence_s": 3, "stepping_down_s": 1.5},
+}
+FAST_LEASE = {"speedup": 4, "fast_bounds": {"convergence_s": 5, "stepping_down_s": 5, "takeover_s": 15}}
+
+
+def outage(elected_s: float, steps_down_s: float = 0.3) -> Story:
+    """The leader is cut off at 2 s.  The others elect a new one, and it steps down, this much later."""
+    story = Story(3, **FAST)
+    story.elect("n3", epoch=1, at=0.5)
+    story.create(1, at=1.9)
+    story.phase("majority", at=1.95)
+    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=30.0, hosts=["n3"])
+    story.state("n3", at=2 + steps_down_s)
+    story.elect("n2", epoch=2, at=2 + elected_s, voters="n1 n2")
+    story.phase("everyone", at=29.9)
+    story.follow("n3", "n2", 2, at=30.3)
+    story.phase("end", at=32.0)
+    for host in story.hosts:
+        story.read_all(host, [[1, 1]], at=32.1)
+    story.end(at=33.0)
+    return story
+
+
+@pytest.mark.parametrize(
+    ("elected_s", "steps_down_s", "broken", "listed"),
+    [
+        (2, 1, [], []),
+        (8, 1, [], ["no-leader"]),
+        (2, 4, [], ["stale-leader"]),
+        (14, 1, ["convergence"], []),
+        (8, 7, ["stepping-down"], ["no-leader"]),
+    ],
+)
+def test_only_a_wait_beyond_the_users_own_bound_counts(
+    elected_s: float, steps_down_s: float, broken: list[str], listed: list[str], tmp_path: Path
+) -> None:
+    verdict = outage(elected_s, steps_down_s).check(tmp_path)
+    assert (verdict.valid, verdict.broken) == (not broken, broken)
+    assert [miss["code"] for miss in verdict.to_dict().get("fast_misses", [])] == listed
+    for text in (verdict.summary, verdict.caveats):
+        assert "divided by 10, but the bounds are those of your own settings: 12 s for convergence and 6 s" in text
+        assert ("1 wait missed only the shorter bound" in text) is bool(listed)
+
+
+def test_a_violation_that_rests_on_no_timing_counts_at_any_speed(tmp_path: Path) -> None:
+    story = good(**FAST)
+    story.drop("read-all", at=8.11)
+    story.drop("read-all", at=8.1)
+    story.read_all("n1", [[1, 3]], at=8.1)
+    assert story.check(tmp_path).broken == ["durability"]
+
+
+def test_an_overlap_is_unconfirmed_in_a_fast_run_and_counts_in_any_other(tmp_path: Path) -> None:
+    assert handover(stops_at=25).check(tmp_path).broken == ["mutual-exclusion"]
+    verdict = handover(stops_at=25, run=FAST_LEASE | {"claimed": ["lease-expiry"]}).check(tmp_path)
+    assert (verdict.valid, {reason.code for reason in verdict.unknown}) == ("unknown", {"unconfirmed"})
+    assert [violation.code for violation in verdict.unconfirmed] == ["overlap", "acted-after-expiry"]
+
+
+@pytest.mark.parametrize(("acts_at", "valid", "listed"), [(20, True, 0), (40, True, 1), (85, False, 0)])
+def test_a_takeover_has_the_users_own_bound(acts_at: float, valid: bool, listed: int, tmp_path: Path) -> None:
+    story = LeaseStory(run=FAST_LEASE, takeover_s=60)
+    story.acts("n2", 1, 10)
+    story.kill("n2", 10)
+    story.acts("n3", acts_at, 100)
+    verdict = story.finish(100).check(tmp_path)
+    assert (verdict.valid, len(verdict.fast_misses)) == (valid, listed)
+
+
+def test_a_custom_promise_rests_on_timing_unless_it_says_otherwise(tmp_path: Path) -> None:
+    def at_any_speed(ops: Iterable[Op]) -> Iterator[Violation]:
+        return no_put_fails(ops)
+
+    at_any_speed.rests_on_timing = False  # type: ignore[attr-defined]
+    story = with_put(promises={"mine": "mine.py:mine"}, **FAST)
+    assert judged(story, tmp_path, at_any_speed).broken == ["mine"]
+    verdict_file.write(judged(story, tmp_path), tmp_path / "results.json")
+    again = verdict_file.recheck(tmp_path)
+    assert (again.valid, [violation.code for violation in again.unconfirmed]) == ("unknown", ["own:mine"])
+
+
+@pytest.mark.parametrize("histories", GENERATORS)
+def test_the_referee_agrees_on_random_histories_with_fast_bounds(histories: str, tmp_path: Path) -> None:
+    path, listed = tmp_path / "history.jsonl", 0
+    for seed in range(25):
+        GENERATORS[histories](seed).write(path)
+        first, rest = path.read_text().split("\n", 1)
+        op, run = json.loads(first), run_op.run_of(path)
+        assert run is not None
+        own = {"convergence_s": convergence.bound_ns(run) / 1e9, "stepping_down_s": stepping_down.bound_ns(run) / 1e9}
+        bounds = own | ({"takeover_s": run.lease.takeover_s} if run.lease else {})
+        op["value"] |= {"speedup": 4, "fast_bounds": {name: bound_s / 4 for name, bound_s in bounds.items()}}
+        op["value"]["bounds"] = op["value"].get("bounds", {}) | own
+        path.write_text(f"{json.dumps(op)}\n{rest}")
+        assert compare_file(path)[1] == [], seed
+        listed += bool(check(path).fast_misses)
+    assert listed
+
+
+# ---- holding the faults ----------------------------------------------------------------------------------------------
+
+
+def late(story: Story) -> list[float]:
+    """The first and the last time at which the watch says that the cluster is late; nothing if it never does."""
+    watch, ops, times_s = ConvergenceWatch(0.4), story.ops, []
+    for now_ns in range(0, 60 * 10**9, 20_000_000):
+        while ops and ops[0].time <= now_ns:
+            watch.feed([ops.pop(0)])
+        if watch.is_late(now_ns):
+            times_s.append(now_ns / 1e9)
+    return times_s[:1] + times_s[-1:]
+
+
+def test_faults_are_held_from_the_fast_bound_until_the_cluster_converges_or_has_missed_the_users_own() -> None:
+    assert late(leader_cut_off(**FAST)) == []
+    assert late(leader_cut_off(elected_s=9.0, **FAST)) == [about(2.02 + 3), about(9.05)]
+    assert late(leader_cut_off(elected_s=None, **FAST)) == [about(2.02 + 3), about(2.02 + 4 / 3 * 12)]
+    assert late(leader_cut_off(steps_down_s=None, **FAST)) == [about(2.02 + 1.5), about(2.02 + 4 / 3 * 6)]
+    assert late(leader_cut_off(elected_s=None)) == []
+
+
+def test_faults_are_held_while_a_majority_with_a_leader_refuses_writes() -> None:
+    story = led(client_timeout_s=1, **FAST)
+    for second in range(1, 10):
+        story.create(second, at=second, type="ok" if second in (1, 9) else "fail")
+    assert late(story) == [about(1.01 + 3 + 1), about(9.0)]
+
+
+def test_a_host_that_is_starved_for_ever_does_not_hold_the_faults_for_ever() -> None:
+    story = leader_cut_off(elected_s=None, **FAST | {"bounds": FAST["bounds"] | {"boot_s": 3}})
+    story.add("n1", "info", "starved", {"late_ns": 150_000_000}, at=6.0)
+    assert late(story) == [about(2.02 + 3), about(2.02 + 4 + 4 * 12)]

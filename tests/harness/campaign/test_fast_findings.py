@@ -1,0 +1,91 @@
+"""What a campaign does with the findings of fast runs that do not count by themselves."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.checker.history import encode
+from onethrone.harness.campaign import report
+from onethrone.harness.campaign.fast_findings import Confirmations, Suspected
+from onethrone.harness.campaign.journal import HOSTS, Job
+from onethrone.harness.campaign.plan import Target
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.verdict import decide
+from tests.checker.lease_story import handover
+from tests.checker.story import Story
+from tests.checker.test_fast_runs import FAST_LEASE, outage
+from tests.harness.campaign.test_repeats import first_run, judged
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
+
+PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", on=(HOSTS,), speedup=4, twin_of="plain"), Target(on=(HOSTS,))))
+OVERLAP, CLEAN = handover(stops_at=25), handover()
+FAST_OVERLAP = handover(stops_at=25, run=FAST_LEASE)
+
+
+@pytest.fixture
+def state(tmp_path: Path) -> Iterator[CampaignState]:
+    opened = CampaignState(fake_campaign(tmp_path / "night", plan=PLAN), PLAN, lambda _: None)
+    yield opened
+    opened.close()
+
+
+def text(story: Story) -> str:
+    return b"".join(map(encode, story.ops)).decode()
+
+
+@pytest.mark.parametrize(
+    ("again", "valid", "sentence"),
+    [(OVERLAP, False, "It came back in 1 of 1 repeat"), (CLEAN, True, "It did not come back in 1 repeat")],
+    ids=["comes back", "does not"],
+)
+def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
+    state: CampaignState, again: Story, valid: bool, sentence: str
+) -> None:
+    fast = first_run(state)
+    assert judged(state, fast, text(FAST_OVERLAP)).word == "unconfirmed"
+    assert any(fast.id in doubt for doubt in decide(PLAN, state.totals).doubts)
+    aborted = state.waiting.pop().job
+    judged(state, aborted, "", "aborted")
+    repeat = state.waiting.pop().job
+    assert (repeat.target, repeat.confirms, repeat.seed, state.totals.aborted) == ("plain", fast.id, fast.seed, {})
+    judged(state, repeat, text(again))
+    assert not any(each.job.is_run for each in state.waiting)
+    assert not read_totals(state.folder).confirmations.open
+
+    report.write(state.folder)
+    summary = json.loads((state.folder / "summary.json").read_bytes())
+    of_fast = next(system for system in summary["systems"] if system["target"] == "fast")
+    assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
+    assert sentence in (state.folder / "morning.html").read_text()
+
+
+def test_a_wait_that_missed_only_a_fast_bound_is_listed_and_not_repeated(state: CampaignState) -> None:
+    for elected_s in (5, 8, 2):
+        assert judged(state, replace(first_run(state), target="fast"), text(outage(elected_s))).word == "valid"
+    misses = state.totals.overall.misses
+    assert (misses.runs, round(misses.longest_s), state.waiting) == (2, 8, [])
+    assert misses.folder in state.totals.overall.remarks
+
+
+@pytest.mark.parametrize(("comes_back_at", "repeated"), [(0, [1, 2, 4, 8, 16, 32, 64]), (1, [1]), (4, [1, 2, 4])])
+def test_ever_fewer_runs_are_repeated_and_none_once_it_came_back(comes_back_at: int, repeated: list[int]) -> None:
+    confirmations, seen = Confirmations(), []
+    for number in range(1, 100):
+        confirmations.note(Job(f"h{number}", "hosts", "lab:3", "fast"), Suspected(1, ("overlap",)))
+        for name in list(confirmations.open):
+            seen.append(number)
+            confirmations.settle(name, ["overlap" if number == comes_back_at else "no-takeover"])
+    assert seen == repeated
+
+
+def test_each_target_has_one_repeat_at_a_time() -> None:
+    confirmations = Confirmations()
+    for number, target in enumerate("aabab"):
+        confirmations.note(Job(f"h{number}", "hosts", "lab:3", target), Suspected(1, ("overlap",)))
+    assert list(confirmations.open) == ["h0", "h2"]
