@@ -98,8 +98,4 @@ def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:
     claims = system_of(plan.with_key(KEY, 1.0)).profile().claims
     own_s = next(claim.bound_s for claim in claims if claim.promise == "convergence")
     added_s = round(max(0.0, min(ALLOWANCE_S * (1 - 1 / plan.time.speedup), own_s - bound_s)), 3)
-    run = run | {"bounds": run["bounds"] | {"convergence_s": round(bound_s + added_s, 9)}}
-    if added_s and "convergence" not in run["unjudged"]:
-        formula = f"{run['why']['convergence']}, plus {added_s:g} s for TCP and the disk"
-        run["why"] = run["why"] | {"convergence": formula}
-    return run
+    return run | {"bounds": run["bounds"] | {"convergence_s": round(bound_s + added_s, 9)}}

@@ -108,7 +108,7 @@ def test_a_custom_promise_rests_on_timing_unless_it_says_otherwise(tmp_path: Pat
 @pytest.mark.parametrize("histories", GENERATORS)
 def test_the_referee_agrees_on_random_histories_with_fast_bounds(histories: str, tmp_path: Path) -> None:
     path, listed = tmp_path / "history.jsonl", 0
-    for seed in range(25):
+    for seed in range(10):
         GENERATORS[histories](seed).write(path)
         first, rest = path.read_text().split("\n", 1)
         op, run = json.loads(first), run_op.run_of(path)

@@ -60,7 +60,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
 
     report.write(state.folder)
     summary = json.loads((state.folder / "summary.json").read_bytes())
-    of_fast = next(system for system in summary["systems"] if system["target"] == "fast")
+    of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
     assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
     assert sentence in (state.folder / "morning.html").read_text()
 

@@ -57,8 +57,9 @@ def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None
 def test_a_bound_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     plan = planned(speedup=10)
     fast = run_op(plan)
-    assert fast["bounds"] | {"convergence_s": 4.7, "boot_s": 30, "detection_s": 0.1} == fast["bounds"]
-    assert fast["why"]["convergence"].endswith(", plus 2.7 s for TCP and the disk")
+    assert fast["bounds"] == {"convergence_s": 11, "stepping_down_s": 3, "boot_s": 30, "detection_s": 0.1}
+    assert (fast["speedup"], fast["fast_bounds"]) == (10, {"convergence_s": 4.7, "stepping_down_s": 1.2})
+    assert fast["why"] == run_op(planned())["why"]
     assert fast["client_timeout_s"] == 1
     assert run_op(plan.replace(bounds=BoundsPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
 
@@ -68,8 +69,10 @@ def test_every_system_runs_at_its_fastest_and_within_its_own_bounds(system: str)
     own = planned(system=system)
     fast = checks.check(own.with_key(speedup.KEY, speedup.fastest(own)), "")
     assert (fast.time.speedup > 1) == (system not in ("nomad", "redis-sentinel"))
-    bounds = run_op(fast)["bounds"]
-    assert all(bounds[name] <= bound_s for name, bound_s in run_op(own)["bounds"].items())
+    fast_op, own_op = run_op(fast), run_op(own)
+    assert all(fast_op["bounds"][name] <= bound_s for name, bound_s in own_op["bounds"].items())
+    assert fast_op["bounds"]["convergence_s"] == own_op["bounds"]["convergence_s"]
+    assert fast_op.get("lease", {}).get("takeover_s") == own_op.get("lease", {}).get("takeover_s")
 
 
 def test_the_simulator_repeats_a_fast_run_at_its_speed() -> None:

@@ -8,6 +8,8 @@ import signal
 import time
 from pathlib import Path
 
+import pytest
+
 from onethrone.checker.history import Writer
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.series.child import ChildProcess, alive, exit_reason, stop_orphans
