@@ -119,7 +119,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
         with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
     passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
-    report_run(run, verdict, link_logs=not passed)
+    if passed or not (run / "report.html").exists():
+        report_run(run, verdict, link_logs=not passed)
     if passed:
         with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)

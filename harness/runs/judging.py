@@ -24,7 +24,7 @@ def write_verdict(
     Args:
         failure: What kept the harness from finishing the run.
         promises: The references of custom promises.
-        report: False leaves the report to the caller.
+        report: False leaves the report to the caller, except after a `failure`, which the history may not show.
     """
     progress.log("checking the history")
     with progress.working("checking the history") as work:
@@ -46,6 +46,6 @@ def write_verdict(
             f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
             remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
         ) from None
-    if report:
+    if report or failure:
         report_run(folder.path, verdict)
     return verdict

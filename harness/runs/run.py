@@ -204,7 +204,7 @@ def execute(
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
         refuse_logs: Raise the last five errors below, instead of returning them as a `failure` like any other.
-        report: False leaves `report.html` to the caller.
+        report: False leaves `report.html` to the caller, if the run finishes.
         live: Called once the cluster has a leader, to inject the faults.
         on_folder: Called with the run's folder, as soon as that exists.
 
