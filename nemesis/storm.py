@@ -275,7 +275,9 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], p
         rest = [pool.next() for _ in range(rng.choice(OTHERS_IN_BURST))]
         faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
         if first:
-            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s))
+            faults.insert(
+                0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s)
+            )
         yield Round(faults, gap_s, burst=True)
         if template := alone_pool.next():
             yield Round([_timed(rng, template, 0, fault_s)], DETECTED * detect_s, alone=True)

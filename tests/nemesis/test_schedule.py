@@ -289,6 +289,14 @@ def test_where_a_run_has_the_time_every_second_storm_has_a_long_cut_and_nothing_
     assert all((fault.for_s or 0) < LONG_MIN_S for seed in range(20) for fault in draw(seed, 3, 60.0).faults)
 
 
+def test_a_fast_storm_has_only_brief_faults_and_some_still_wait_for_events() -> None:
+    pace, variety = Pace(detect_s=0.2, recovery_s=5.0, speedup=10), Variety(triggers=0.3, events=("elected",))
+    for seed in range(6):
+        faults = draw(seed, 3, 60.0, pace=pace, variety=variety).faults
+        assert max(fault.for_s or 0 for fault in faults) < 3 * pace.detect_s
+        assert sum(fault.when is not None for fault in faults) >= 10
+
+
 def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_misses_and_then_votes() -> None:
     for seed in range(40):
         drawn = draw(seed, 3, 60.0, pace=Pace(detect_s=1.4, recovery_s=12.0, restart_s=4.4))

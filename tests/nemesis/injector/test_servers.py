@@ -190,6 +190,14 @@ def test_a_stopped_server_may_say_goodbye_and_one_that_does_not_go_is_killed(one
     assert (verified["code"], verified["killed_after_stop"]) == (-9, True)
 
 
+def test_the_last_stop_may_give_a_server_less_time_than_its_definition(one: Ensemble) -> None:
+    one.start(
+        "n1", "import signal, time\nsignal.signal(15, signal.SIG_IGN)\nprint('rude')\ntime.sleep(600)", stop_s=600
+    )
+    wait_for(lambda: "rude" in one.sh("n1", f"cat {DIRECTORY}/out"), "the signal is ignored")
+    assert one.ask("n1", "stop", stop_s=0.1)["killed_after_stop"]
+
+
 def test_an_end_that_nobody_asked_for_is_reported(one: Ensemble) -> None:
     pid = one.start("n1", "import os, sys, time\nwhile not os.path.exists('/run/end'): time.sleep(0.02)\nsys.exit(3)")
     one.sh("n1", "touch /run/end")
@@ -244,6 +252,9 @@ def test_a_leader_is_asked_by_the_command_of_its_system_and_its_answer_is_the_ev
     one.ask("n1", "stop")
     one.start("n1", IDLE, step_down=["sh", "-c", "echo nobody listens >&2; exit 1"])
     assert "nobody listens" in one.refused("n1", "step-down", fault="f2")
+    one.ask("n1", "stop")
+    one.start("n1", IDLE, step_down=["sleep", "4"], step_down_s=0.1)
+    assert one.ask("n1", "step-down", fault="f3") == {"answer": None}
 
 
 def test_what_a_server_started_ends_with_it(one: Ensemble) -> None:

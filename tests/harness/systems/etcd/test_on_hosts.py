@@ -60,6 +60,15 @@ def test_its_status_was_polled_and_names_servers_of_the_run(ops: list[Op]) -> No
     assert all(("leader" in answer) == (answer["role"] != "LOOKING") for answer in answers)
 
 
+def test_the_leader_is_stopped_last_so_it_hands_over_to_nobody(ops: list[Op]) -> None:
+    end = next(index for index, op in enumerate(ops) if op.f == "phase" and op.value["phase"] == "end")
+    leader = [op.process for op in ops[:end] if op.f == "state" and op.value["established"]][-1]
+    stopped = [op.process for op in ops[end:] if op.f == "stopped"]
+    elected = [op.process for op in ops[end:] if op.f == "state" and op.value["established"]]
+    is_starved = any(op.f == "starved" for op in ops)  # it may then elect at any time
+    assert (stopped[-1], elected) == (leader, []) or is_starved
+
+
 def test_all_servers_have_what_was_acknowledged(ops: list[Op]) -> None:
     assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}
 
