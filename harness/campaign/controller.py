@@ -459,7 +459,7 @@ class Controller:
         assert pending is not None
         job = pending.job
         folder = self.folder / "runs" / job.id
-        if job.is_run and not (job.canary and job.kind == "simulate"):
+        if job.is_run and not job.confirms and not (job.canary and job.kind == "simulate"):
             worker.shared.took_s[job.target] = time.monotonic() - worker.started_at
         if worker.judging:
             outcome = outcomes.load(folder)
