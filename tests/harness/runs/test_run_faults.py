@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
+from onethrone.checker.verdict import check
 from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import SCHEDULES
 
@@ -31,3 +32,15 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_br
     assert (leader, 10) in [(op.process, op.value.get("code")) for op in ops if op.f == "stopped"]  # it could not write
     [held] = [op.value["evidence"] for op in answers if op.f == "hold" and op.value["step"] == "stop"]
     assert sum(seen.get("packets", 0) for seen in held.values()) > 0
+
+
+def test_a_fast_run_holds_a_timed_fault_until_the_users_own_bound_convicts(tmp_path: Path) -> None:
+    """The bound is 9 s, and 5 s with the divided timeouts."""
+    (tmp_path / "cut.toml").write_text('fault = [{ kind = "partition", targets = "leader", for = "6s" }]\n')
+    options = ("--speedup", "5", "--bug", "leader-silence-ignored", "--schedule", tmp_path / "cut.toml")
+    result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path)
+    verdict = check(latest_run(tmp_path))
+    if not any(op.f == "starved" for op in read(latest_run(tmp_path))):  # a stall restarts the clock
+        assert verdict.broken == ["convergence"], result.stdout + result.stderr
+    assert all(violation.numbers["waited_s"] > 9 for violation in verdict.violations)
+    assert verdict.speedup == 5
