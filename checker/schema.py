@@ -175,7 +175,7 @@ class RunOp(msgspec.Struct, dict=True):
     system: str = ""
     quorum: QuorumRule = msgspec.field(default_factory=lambda: QuorumRule("majority"))
     bounds: Bounds = msgspec.field(default_factory=Bounds)
-    speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1.0
+    speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1
     """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
     fast_bounds: FastBounds | None = None
     """Only in a fast run.  `bounds` and `lease.takeover_s` are then those at the user's own settings."""
@@ -282,7 +282,7 @@ class RunOp(msgspec.Struct, dict=True):
         bounds = replace(self.bounds, convergence_s=fast.convergence_s, stepping_down_s=fast.stepping_down_s)
         if lease is not None and fast.takeover_s is not None:
             lease = replace(lease, takeover_s=fast.takeover_s)
-        return replace(self, bounds=bounds, lease=lease, speedup=1.0, fast_bounds=None)
+        return replace(self, bounds=bounds, lease=lease, speedup=1, fast_bounds=None)
 
     def for_group(self, group: str) -> RunOp:
         """Returns the run as one group sees it: its members vote by majority, and all other servers are observers.

@@ -65,7 +65,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
     untestable: Untestable = Untestable()
     """The faults and the promises that the run could not test."""
-    speedup: float = 1.0
+    speedup: float = 1
     """The factor by which the system's timeouts were divided."""
     fast_misses: list[Violation] = []
     """The waits that missed only the bound of the divided timeouts, longest first.  They break no promise."""

@@ -68,6 +68,11 @@ def test_only_a_wait_beyond_the_users_own_bound_counts(
         assert ("1 wait missed only the shorter bound" in text) is bool(listed)
 
 
+def test_the_verdict_of_any_other_run_says_nothing_of_speed(tmp_path: Path) -> None:
+    saved = good().check(tmp_path).to_json()
+    assert [word for word in ('"speedup"', '"fast_misses"', '"unconfirmed"', "divided") if word in saved] == []
+
+
 def test_a_violation_that_rests_on_no_timing_counts_at_any_speed(tmp_path: Path) -> None:
     story = good(**FAST)
     story.drop("read-all", at=8.11)
