@@ -52,10 +52,12 @@ def why_no_faster(plan: Plan) -> str:
 
 def problems(plan: Plan) -> Iterator[Problem]:
     """Why a run of this system cannot have the plan's speedup."""
+    if plan.time.speedup == 1:
+        return
     if plan.time.speedup > (most := fastest(plan)):
         advice = f"use at most {most:g}" if most > 1 else "use 1"
         yield Problem("time", "speedup", f"{why_no_faster(plan)}; {advice}")
-    elif plan.time.speedup > 1 and not own_settings(plan).problems():
+    elif not own_settings(plan).problems():
         yield from (Problem("time", "speedup", f"at this speed, {why}") for why in settings_of(plan).problems())
 
 

@@ -28,6 +28,8 @@ import msgspec
 from onethrone.harness.common import toml
 from onethrone.harness.systems.interface import SystemSettings
 
+SPEEDUP_MAX = 1000
+"""The range of the option ends here, too."""
 Settings = TypeVar("Settings", bound=SystemSettings)
 
 
@@ -52,14 +54,17 @@ def shortest_values(settings: SystemSettings) -> dict[str, float]:
 
 def fastest(settings: SystemSettings) -> float:
     """The greatest speedup for these settings, with one decimal.  It is 1 if they have no timeouts."""
-    ratios = (getattr(settings, name) / shortest for name, shortest in shortest_values(settings).items())
-    return max(1.0, math.floor(round(10 * min(ratios, default=1), 6)) / 10)
+    values = ((getattr(settings, name), shortest) for name, shortest in shortest_values(settings).items())
+    ratio = min((own / shortest if shortest < own < 1e12 else 1 for own, shortest in values), default=1)
+    return math.floor(round(10 * min(ratio, SPEEDUP_MAX), 6)) / 10
 
 
 def divided(settings: Settings, speedup: float) -> Settings:
     """The settings with their timeouts divided, by at most `fastest`."""
-    factor, changes = min(speedup, fastest(settings)), {}
-    for name, shortest in shortest_values(settings).items() if factor > 1 else ():
+    if not speedup > 1 or (factor := min(speedup, fastest(settings))) == 1:
+        return settings
+    changes = {}
+    for name, shortest in shortest_values(settings).items():
         own = getattr(settings, name)
         value = round(own / factor, 6)
         changes[name] = type(own)(math.floor(value) if isinstance(shortest, int) else value)
