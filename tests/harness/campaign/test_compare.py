@@ -136,3 +136,9 @@ def test_a_folder_that_is_no_campaign_is_refused(tmp_path: Path, capsys: pytest.
         main(["compare", str(tmp_path), str(tmp_path)])
     assert ended.value.code == 254
     assert "this is not a campaign's folder" in capsys.readouterr().err
+
+
+def test_fast_runs_are_not_compared_with_those_at_the_users_own_settings(tmp_path: Path) -> None:
+    fast = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(speedup=5),))
+    comparison = compare(fake_campaign(tmp_path / "a", LOST, plan=fast), fake_campaign(tmp_path / "b", None))
+    assert [failure.change for failure in comparison.failures] == ["not run"]
