@@ -138,7 +138,8 @@ class Daemon:
         wait = max(0.0, self.timers[0][0] - time.monotonic()) if self.timers else 1.0
         for key, _ in self.selector.select(min(wait, 1.0)):
             key.data()
-        while self.timers and self.timers[0][0] <= time.monotonic():
+        now = time.monotonic()  # once: on a busy host some timer is always due, and no request would be read
+        while self.timers and self.timers[0][0] <= now:
             heapq.heappop(self.timers)[2]()
 
     def later(self, delay_s: float, call: Callable[[], None]) -> None:
