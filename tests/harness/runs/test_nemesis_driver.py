@@ -178,9 +178,9 @@ def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
             pass
 
     class Steps(Recorder):
-        def note(self, process: Any, type: Any, *arguments: Any, **keywords: Any) -> Op:
-            events.extend(["step"] * (type == "invoke"))
-            return super().note(process, type, *arguments, **keywords)
+        def note(self, process: Any, kind: Any, *arguments: Any, **keywords: Any) -> Op:
+            events.extend(["step"] * (kind == "invoke"))
+            return super().note(process, kind, *arguments, **keywords)
 
     record, progress = Steps(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
