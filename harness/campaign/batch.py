@@ -33,7 +33,7 @@ from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import SEEDS, Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, failure_of
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulator_settings
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, Deadlines, simulator_settings
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.series.child import ChildProcess
@@ -226,17 +226,16 @@ def coverage_of(run: SimulatedRun, job: Job) -> coverage.Coverage:
     return covered
 
 
-class BatchDeadlines:
-    """For a batch of seeds, whose `seeds.jsonl` grows or is touched with each run."""
+class BatchProcess(ChildProcess):
+    """The child of a batch.  Each run renews its deadline, since `seeds.jsonl` then grows or is touched."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, child: ChildProcess) -> None:
+    def __init__(self, campaign: Path, folder: Path, deadlines: Deadlines) -> None:
+        super().__init__(["simulate", str(campaign), folder.name], folder, deadlines.end_s)
         self._path = folder / SEEDS
-        self._seconds = plan.deadlines.seed_s
-        self._child = child
+        self._seed_s = deadlines.seed_s
         self._seen = (-1, -1)
-        self.poll()
 
-    def poll(self) -> None:
+    def poll(self) -> int | None:
         try:
             status = self._path.stat()
             seen = status.st_size, status.st_mtime_ns
@@ -244,4 +243,5 @@ class BatchDeadlines:
             seen = 0, 0
         if seen != self._seen:
             self._seen = seen
-            self._child.allow(self._seconds, "one simulated run")
+            self.allow(self._seed_s, "one simulated run")
+        return super().poll()

@@ -37,7 +37,7 @@ def sha256(source: Path) -> str:
     try:
         with progress.working(f"reading {source}"):
             if source.is_dir():
-                return digest(source, _contents(source))
+                return digest(source, contents(source))
             with source.open("rb") as file:
                 return hashlib.file_digest(file, "sha256").hexdigest()
     except OSError as error:
@@ -50,7 +50,7 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
     folder.mkdir()
     if source.is_dir():
         target.mkdir()
-        for path in _contents(source):
+        for path in contents(source):
             if path.is_dir() and not path.is_symlink():
                 (target / path.relative_to(source)).mkdir()
             else:
@@ -65,7 +65,7 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
     return Contents("", expected_sha256)
 
 
-def _contents(source: Path) -> Iterator[Path]:
+def contents(source: Path) -> Iterator[Path]:
     """The files, links and folders to upload, each after its parent."""
     pending, count, size = [source], 0, 0
     while pending:

@@ -1,0 +1,257 @@
+"""The process that runs a controller's jobs on the machine of a Dask worker.
+
+It reads messages from standard input, and answers each on standard output: first of all, and unasked, with its
+`code_digest`.  It is a process of its own so that it goes on when its worker is frozen or killed, and cleans up.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import select
+import shutil
+import signal
+import sys
+import time
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+from types import FrameType
+from typing import BinaryIO, NoReturn, TypeVar
+
+import msgspec
+
+import onethrone
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.launcher import Launcher, backoff_s
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan
+from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, unpack
+from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of
+from onethrone.harness.campaign.remote.relay import HEADER_BYTES, framed
+from onethrone.harness.campaign.state import MB
+from onethrone.harness.common import exit_codes, files, signals, toml
+from onethrone.harness.plan import toml_document, trust
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.series.child import ChildProcess, exit_reason, stop_orphans
+from onethrone.harness.series.pool import Pool
+
+POLL_S = 0.1
+CHECK_S = 600.0
+"""Deadline for checking one target on one ensemble.  That may include a download."""
+_ENDING = (*signals.TERMINATING, signal.SIGALRM)
+
+AnyPlan = TypeVar("AnyPlan", Plan, CampaignPlan)
+
+
+def code_digest() -> bytes:
+    """Differs between two installations whose sources differ."""
+    package, digest = Path(onethrone.__path__[0]), hashlib.sha256()
+    for part in ("harness", "nemesis", "checker", "node"):
+        for path in sorted(path for pattern in ("*.py", "*.toml") for path in (package / part).rglob(pattern)):
+            digest.update(path.read_bytes())
+    return digest.digest()
+
+
+def serve(lease_s: float) -> None:
+    """Answer the controller until it dismisses us, or is silent for `lease_s`."""
+    replies = os.fdopen(os.dup(1), "wb")
+    os.dup2(2, 1)  # the user's modules may print
+    with files.temporary_folder() as root:
+        try:
+            for number in _ENDING:
+                signal.signal(number, _end)
+            _answer(root.resolve(), replies, lease_s)
+        finally:
+            _ignore_signals()
+            stop_orphans(root.resolve(), 0.0)  # a lab needs no healing: it ends with its run
+
+
+def _end(number: int, _: FrameType | None) -> NoReturn:
+    _ignore_signals()
+    sys.exit(0)
+
+
+def _ignore_signals() -> None:
+    for number in _ENDING:
+        signal.signal(number, signal.SIG_IGN)
+
+
+def _answer(root: Path, replies: BinaryIO, lease_s: float) -> None:
+    """The lease is a timer of the kernel, since a frozen worker can also block a read or a write."""
+
+    def exchange(reply: bytes, deputy: Deputy | None, wait_s: float) -> bytes:
+        signal.setitimer(signal.ITIMER_REAL, wait_s)
+        replies.write(framed(reply))
+        replies.flush()
+        while deputy is not None and not select.select([sys.stdin], [], [], POLL_S)[0]:
+            deputy.poll()
+        size = int.from_bytes(sys.stdin.buffer.read(HEADER_BYTES))
+        if not size or len(message := sys.stdin.buffer.read(size)) < size:
+            sys.exit(0)
+        return message
+
+    kit = exchange(code_digest(), None, max(lease_s, CHECK_S))  # it may be large, and wait for its turn
+    try:
+        deputy = Deputy(root, msgspec.msgpack.decode(kit, type=Kit))
+    except (UsageError, HarnessError, OSError) as error:
+        while True:
+            exchange(msgspec.msgpack.encode(Reply(problem=str(error))), None, lease_s)
+    del kit
+    request = Request()
+    while True:
+        message = exchange(msgspec.msgpack.encode(deputy.handle(request)), deputy, lease_s)
+        request = msgspec.msgpack.decode(message, type=Request)
+
+
+@dataclass
+class _Job:
+    child: ChildProcess
+    on_hosts: bool
+    ending: tuple[int, str] | None = None
+    """The exit code and `why` of the run, once the child is its judge."""
+
+
+class Deputy:
+    """The jobs of one campaign on this machine."""
+
+    def __init__(self, root: Path, kit: Kit) -> None:
+        """Raises OSError and UsageError."""
+        self._root, self._mirror = root, Mirror(root, kit)
+        self._campaign = self._mirror.campaign
+        os.chdir(self._mirror.cwd)
+        (self._campaign / journal.FILE).touch()  # by this, a run's report finds the campaign's page
+        text = self._mirror.rooted(kit.plan.encode()).decode()
+        trust.write(self._campaign / PLAN, text)
+        self._plan = _decode(text, CampaignPlan)
+        for path in uploads_of(self._plan):
+            if not path.is_relative_to(root):
+                raise UsageError(f"it cannot be sent {path}", remedy="Name that file relative to the system's file.")
+        self._launcher, self._pool = Launcher(self._campaign, self._plan), Pool(self._plan.hosts.jobs)
+        self._jobs: dict[str, _Job] = {}
+        self._finished: list[Finished] = []
+        self._check: ChildProcess | None = None
+        self._check_at: float | None = 0.0 if lab_plan(self._plan).hosts.ensembles else float("inf")
+        """When to check this machine; None while it is trusted to make labs."""
+        self._failures_in_a_row = 0
+        self._problem = ""
+
+    def handle(self, request: Request) -> Reply:
+        for order in request.start:
+            self._start(order)
+        for name, why in request.stop.items():
+            if (job := self._jobs.get(name)) and job.ending is None:
+                job.child.stop(why)
+        finished, self._finished = self._finished, []
+        free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
+        if free_mb < least_mb:
+            return Reply(finished, problem=f"its folder for temporary files has less than {least_mb:g} MB free")
+        return Reply(finished, self._room(), self._problem.replace(str(self._root), ""))
+
+    def _room(self) -> set[str]:
+        labs = sum(job.on_hosts for job in self._jobs.values())
+        room = {
+            "hosts": self._pool.has_room(labs) and self._check_at is None,
+            "simulate": len(self._jobs) - labs < self._plan.simulator.processes,
+        }
+        return {kind for kind in room if room[kind]}
+
+    def _start(self, order: Order) -> None:
+        folder = self._campaign / "runs" / order.id
+        try:
+            unpack(order.files, folder)
+            if order.plan:
+                run = _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan)
+                self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s), on_hosts=True)
+                self._pool.started()
+            else:
+                self._jobs[order.id] = _Job(self._launcher.batch(folder), on_hosts=False)
+        except (OSError, UsageError) as error:
+            self._hand_back(folder, f"it could not be started: {error}")
+
+    def poll(self) -> None:
+        self._poll_check()
+        for name, job in list(self._jobs.items()):
+            if (code := job.child.poll()) is not None:
+                folder = self._campaign / "runs" / name
+                try:
+                    self._on_exit(job, folder, code)
+                except OSError as error:
+                    self._hand_back(folder, f"its files could not be written or read: {error.strerror}")
+
+    def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
+        if job.on_hosts and job.ending is None:
+            job.ending = code, job.child.why
+            job.child = self._launcher.judge(folder, *job.ending)
+            return
+        if job.on_hosts and (outcome := outcomes.load(folder)):  # without one, the controller judges the run
+            self._pool.finished(outcome.starved)
+            if outcome.harness and not outcome.folder:
+                self._hand_back(folder, outcome.harness[0].why)
+                return
+            if outcome.harness and not outcome.invalid:
+                self._back_off(outcome.harness[0].why)
+            else:
+                self._failures_in_a_row = 0
+        self._finish(folder, Finished(folder.name, *(job.ending or (code, job.child.why)), self._mirror.pack(folder)))
+
+    def _hand_back(self, folder: Path, why: str) -> None:
+        self._back_off(why)
+        self._finish(folder, Finished(folder.name, lost=why.replace(str(self._root), "")))
+
+    def _finish(self, folder: Path, finished: Finished) -> None:
+        self._jobs.pop(folder.name, None)
+        self._finished.append(finished)
+        shutil.rmtree(folder, ignore_errors=True)
+
+    # ---- whether this machine can make labs ------------------------------------------------------------------------
+
+    def _back_off(self, problem: str) -> None:
+        self._problem = problem
+        if self._check_at is None or self._check_at <= time.monotonic():
+            self._failures_in_a_row += 1
+            self._check_at = time.monotonic() + backoff_s(self._failures_in_a_row)
+
+    def _poll_check(self) -> None:
+        folder, plan = self._campaign / "check", self._plan
+        if self._check is not None and (code := self._check.poll()) is not None:
+            why, self._check = self._check.why, None
+            if code:
+                self._back_off(why or exit_reason(code, folder))
+            else:
+                self._check_at, self._problem = None, ""
+            shutil.rmtree(folder, ignore_errors=True)
+        elif self._check is None and self._check_at is not None and self._check_at <= time.monotonic():
+            try:
+                folder.mkdir(exist_ok=True)
+                self._check = ChildProcess(["check", str(self._campaign)], folder, plan.deadlines.end_s)
+                self._check.allow(CHECK_S * len(plan.targets) * len(plan.hosts.ensembles), "checking its labs")
+            except OSError as error:
+                self._back_off(f"its labs could not be checked: {error.strerror}")
+
+
+def check(campaign: Path) -> int:
+    """A deputy's child: check this machine as the controller checked its own.  Prints what is wrong, in one line."""
+    from onethrone.harness.campaign import host_check
+
+    try:
+        plan = lab_plan(_decode((campaign / PLAN).read_text(encoding="utf-8"), CampaignPlan))
+        for kind, why in host_check.check(plan, lambda _: None).items():
+            if kind not in plan.hosts.unsupported_faults:
+                raise UsageError(why, remedy="To leave that kind out everywhere, add it to [hosts] unsupported_faults.")
+        host_check.start_systems(plan, campaign / "check", lambda _: None)
+    except (UsageError, HarnessError) as error:
+        with contextlib.suppress(OSError):
+            print(" ".join(str(error).split()), file=sys.stderr)
+        return exit_codes.WRONG_INPUT
+    return 0
+
+
+def _decode(text: str, kind: type[AnyPlan]) -> AnyPlan:
+    """A plan that the controller has checked.  Raises UsageError if this machine lacks its plug-in."""
+    problems: list[toml.Problem] = []
+    plan = toml_document.decode(toml.upgrade(tomllib.loads(text), kind, {}), kind, problems)
+    toml.refuse("", problems)
+    return plan

@@ -1,0 +1,316 @@
+"""The controller's side: the workers of a Dask cluster, and a job there as if it were a child here.
+
+Calls run on an event loop in another thread, which shares nothing with the controller but their futures.  The
+controller polls those, so it never waits for the network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import os
+import secrets
+import shutil
+import signal
+import socket
+import stat
+import threading
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future, wait
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign.journal import SEEDS, SPEC
+from onethrone.harness.campaign.launcher import backoff_s
+from onethrone.harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.remote import relay
+from onethrone.harness.campaign.remote.deputy import code_digest
+from onethrone.harness.campaign.remote.messages import File, Finished, Order, Reply, Request, unpack
+from onethrone.harness.campaign.remote.mirror import kit_of
+from onethrone.harness.common.terminal import printable
+from onethrone.harness.plan import file as plan_file
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.simulator.sweep import CONNECT_S
+from onethrone.harness.systems.toml_system import sources
+
+T = TypeVar("T")
+
+LEASE_S = 30.0
+"""Seconds of silence after which a controller and a deputy give each other up."""
+CALL_S, LIST_S = 1.0, 2.0
+"""Seconds between two calls to a deputy that has no new job, and between two listings of the workers."""
+START_S = 120.0
+"""Deadline for a deputy's start, and for its first reply."""
+KIT_BYTES_PER_S = 1 << 20
+KIT_BYTES_AT_ONCE = 256 << 20
+"""The slowest network that a kit is expected to cross, and how much of it may be under way to all workers."""
+CLOSE_S = 10.0
+_OUTCOME = outcomes.FILE.encode()
+
+
+class JobLost(Exception):
+    """A job has no result, and is to run again.  The message says why."""
+
+
+class _Unusable(Exception):
+    """A worker that answers, and cannot serve this campaign."""
+
+
+class _Link:
+    """The calls to a Dask cluster.  Each has a deadline."""
+
+    def __init__(self, scheduler: str, campaign: Path, plan: CampaignPlan) -> None:
+        self._scheduler, self._campaign = scheduler, f"{socket.gethostname()}:{campaign!r}"
+        self._kit, self._digest = msgspec.msgpack.encode(kit_of(campaign, plan)), code_digest()
+        self._kits = asyncio.Semaphore(max(1, KIT_BYTES_AT_ONCE // len(self._kit)))
+        self._client: Any = None
+        self._loop = asyncio.new_event_loop()
+        threading.Thread(target=self._loop.run_forever, name="dask", daemon=True).start()
+
+    def submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:
+        return asyncio.run_coroutine_threadsafe(call, self._loop)
+
+    async def workers(self) -> list[str]:
+        """Their addresses.  Connects, or connects again."""
+        from distributed import Client
+
+        logging.getLogger("distributed").setLevel(logging.CRITICAL + 1)  # we say what is lost, once
+        async with asyncio.timeout(LEASE_S):
+            if self._client is None or self._client.status == "closed":
+                options = {"asynchronous": True, "timeout": CONNECT_S, "set_as_default": False}
+                self._client = await Client(self._scheduler, **options)  # type: ignore[no-untyped-call]
+            return list(await self._client.nthreads())
+
+    async def start(self, worker: str, session: str) -> Reply:
+        """Start a deputy, and send it the kit."""
+        try:
+            digest = await self._run(worker, START_S, relay.start_deputy, session, LEASE_S)
+        except (ImportError, AttributeError):
+            digest = b""
+        if digest != self._digest:
+            self.submit(self.dismiss(worker, session))
+            raise _Unusable("it has another version of Onethrone, or none; install the same there")
+        async with self._kits:
+            return await self.call(worker, session, self._kit, START_S + len(self._kit) / KIT_BYTES_PER_S)
+
+    async def call(self, worker: str, session: str, message: bytes, deadline_s: float) -> Reply:
+        reply = await self._run(worker, deadline_s, relay.call_deputy, session, message)
+        return msgspec.msgpack.decode(reply, type=Reply)
+
+    async def dismiss(self, worker: str, session: str) -> None:
+        with contextlib.suppress(Exception):  # its lease ends anyway
+            await self._run(worker, CLOSE_S, relay.call_deputy, session, None)
+
+    async def _run(self, worker: str, deadline_s: float, function: Callable[..., Any], *arguments: Any) -> bytes:
+        async with asyncio.timeout(deadline_s):
+            return bytes((await self._client.run(function, self._campaign, *arguments, workers=[worker]))[worker])
+
+    def close(self) -> None:
+        async def close_client() -> None:
+            if self._client is not None:
+                await self._client.close()
+
+        wait([self.submit(close_client())], CLOSE_S)
+
+
+class RemoteJob:
+    """A job on another machine, with the methods of a `ChildProcess`.  It has ended when its folder is here."""
+
+    pid = 0
+
+    def __init__(self, machine: Machine, folder: Path, run: Plan | None) -> None:
+        self.why = ""
+        self.finished: Finished | None = None
+        self._machine, self._folder, self._run = machine, folder, run
+
+    def poll(self) -> int | None:
+        """The exit code of its child there, or None.  Raises JobLost."""
+        finished = self.finished
+        if finished is None:
+            return None
+        if finished.lost:
+            raise JobLost(finished.lost)
+        try:
+            self._save(finished)
+        except (OSError, UsageError) as error:
+            shutil.rmtree(self._folder, ignore_errors=True)
+            raise JobLost(f"its folder could not be saved here: {error}") from None
+        self.why = finished.why
+        return finished.code
+
+    def _save(self, finished: Finished) -> None:
+        """The outcome comes last: if we are killed, `--resume` counts a job that has one."""
+        received = {name: file for name, file in finished.files.items() if stat.S_ISREG(file.mode)}
+        outcome = received.pop(_OUTCOME, None)
+        (self._folder / SEEDS).unlink(missing_ok=True)
+        unpack(received, self._folder)
+        if self._run is not None and (run := run_folder(self._folder)):
+            for copies in run.glob(f"*{sources.SUFFIX}"):
+                shutil.rmtree(copies)
+            plan_file.save(self._run, run / "plan.toml")  # we seal our own plan, never one that was sent to us
+        if outcome is not None:
+            unpack({_OUTCOME: outcome}, self._folder)
+
+    def wait(self) -> int:
+        """Only a controller that is failing waits, so this gives the job up."""
+        self.kill()
+        return -signal.SIGKILL
+
+    def stop(self, why: str) -> None:
+        if not self.why:
+            self.why = why
+            self._machine.stop(self._folder.name, why)
+
+    def kill(self) -> None:
+        """This ends all jobs on its machine."""
+        self._machine.give_up("it was killed")
+
+
+class Machine:
+    """One Dask worker, with the methods of a `Launcher` that start a job.
+
+    Attributes:
+        room: The kinds of job of which one more may start.
+    """
+
+    def __init__(self, link: _Link, name: str, on_change: Callable[[str], None]) -> None:
+        """`on_change` receives each new reason why it takes no runs, and "" when it takes them."""
+        self.name = name
+        self.room: set[str] = set()
+        self._link, self._on_change = link, on_change
+        self._session = ""
+        self._jobs: dict[str, RemoteJob] = {}
+        self._request = Request()
+        self._call: Future[Reply] | None = None
+        self._call_at = 0.0
+        self._failures_in_a_row = 0
+        self._problem: str | None = None
+
+    def run(self, folder: Path, run: Plan, length_s: float) -> RemoteJob:
+        return self._start("hosts", folder, run, length_s)
+
+    def batch(self, folder: Path) -> RemoteJob:
+        return self._start("simulate", folder, None, 0.0)
+
+    def _start(self, kind: str, folder: Path, run: Plan | None, length_s: float) -> RemoteJob:
+        job = RemoteJob(self, folder, run)
+        if not self._session:
+            job.finished = Finished(folder.name, lost=self._problem or "it is gone")
+            return job
+        sent = {os.fsencode(name): File.of((folder / name).read_bytes()) for name in (SPEC, SEEDS) if (folder / name).exists()}
+        self._request.start.append(Order(folder.name, sent, run.to_toml() if run else "", length_s))
+        self._jobs[folder.name] = job
+        self.room.discard(kind)
+        return job
+
+    def stop(self, name: str, why: str) -> None:
+        if name in self._jobs:
+            self._request.stop[name] = why
+
+    def poll(self) -> None:
+        if self._call is not None and self._call.done():
+            call, self._call = self._call, None
+            try:
+                self._on_reply(call.result())
+            except Exception as error:  # noqa: BLE001 - Dask passes on whatever a worker or a connection raises
+                self.lose(_describe(error))
+        if self._call is None and (self._request.start or self._request.stop or time.monotonic() >= self._call_at):
+            self._call = self._link.submit(self._next_call())
+
+    def _next_call(self) -> Coroutine[Any, Any, Reply]:
+        if not self._session:
+            self._session = secrets.token_hex(8)
+            return self._link.start(self.name, self._session)
+        request, self._request = self._request, Request()
+        return self._link.call(self.name, self._session, msgspec.msgpack.encode(request), LEASE_S)
+
+    def _on_reply(self, reply: Reply) -> None:
+        self._call_at = time.monotonic() + CALL_S
+        for finished in reply.finished:
+            self._jobs.pop(finished.id).finished = finished
+            self._failures_in_a_row = 0
+        self.room = set() if self._request.start else reply.room  # it does not know of those jobs yet
+        if reply.problem or reply.room:
+            self._note(reply.problem)
+
+    def _note(self, problem: str) -> None:
+        if problem != self._problem:
+            self._problem = problem
+            self._on_change(printable(" ".join(problem.split())[:500]))
+
+    def lose(self, why: str) -> None:
+        """Give up its deputy, and say so."""
+        self._note(why)
+        self.give_up(why)
+
+    def give_up(self, why: str) -> Future[None]:
+        """Give up its deputy and its jobs, and back off.  The result is done when the deputy has cleaned up."""
+        if self._call is not None:
+            self._call.cancel()
+        for name, job in self._jobs.items():
+            job.finished = Finished(name, lost=why)
+        dismissed = self._link.submit(self._link.dismiss(self.name, self._session) if self._session else asyncio.sleep(0))
+        self._session, self._jobs, self._request, self._call, self.room = "", {}, Request(), None, set()
+        self._failures_in_a_row += 1
+        self._call_at = time.monotonic() + backoff_s(self._failures_in_a_row)
+        return dismissed
+
+
+class Machines:
+    """The workers of a Dask cluster, as they come and go."""
+
+    def __init__(self, scheduler: str, campaign: Path, plan: CampaignPlan) -> None:
+        """Raises UsageError if the user's files cannot travel."""
+        self.on_change: Callable[[str, str], None] = lambda name, problem: None
+        """Called with a worker or the scheduler, and why it takes no runs; "" when it takes them."""
+        self._scheduler, self._link = scheduler, _Link(scheduler, campaign, plan)
+        self._machines: dict[str, Machine] = {}
+        self._listing: Future[list[str]] | None = None
+        self._list_at = 0.0
+        self._is_cut_off = False
+
+    def __iter__(self) -> Iterator[Machine]:
+        return iter(self._machines.values())
+
+    def poll(self) -> None:
+        if self._listing is None and time.monotonic() >= self._list_at:
+            self._listing = self._link.submit(self._link.workers())
+        elif self._listing is not None and self._listing.done():
+            self._on_listing(self._listing)
+            self._listing, self._list_at = None, time.monotonic() + LIST_S
+        for machine in self:
+            machine.poll()
+
+    def _on_listing(self, listing: Future[list[str]]) -> None:
+        error = listing.exception()
+        if bool(error) != self._is_cut_off:
+            self._is_cut_off = bool(error)
+            self.on_change(self._scheduler, _describe(error) if error else "")
+        names = set() if error else set(listing.result())
+        for name in self._machines.keys() - names:
+            self._machines.pop(name).lose("its scheduler is out of reach" if error else "it has left the cluster")
+        for name in sorted(names - self._machines.keys()):
+            self._machines[name] = Machine(self._link, name, functools.partial(self.on_change, name))
+
+    def close(self) -> None:
+        """Dismiss every deputy.  Waits for twice `CLOSE_S` at most."""
+        if self._listing is not None:
+            self._listing.cancel()
+        wait([machine.give_up("the campaign has ended") for machine in self], CLOSE_S)
+        self._link.close()
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, TimeoutError):
+        return "it does not answer"
+    if isinstance(error, OSError):
+        return "the connection to it is lost"
+    return str(error) or type(error).__name__

@@ -1,0 +1,199 @@
+"""The user's files on a worker, and the worker's paths in what comes back.  No file system is shared.
+
+The model.  A deputy's scratch folder, its *root*, mirrors the controller's machine: the campaign's folder, the working
+directory and each file of the user's lie at ROOT + their path here.  So a relative path means the same on both sides.
+An absolute path gets the root on its way out, and loses it on its way back.
+
+What travels: system files with their `[files]` and their store's file, uploads, and the Python modules of plug-ins and
+custom checks that are not installed.  Each worker fetches releases itself.
+
+Example: `/srv/thing.toml` has `upload = "build/thing"`.  On a worker the plan names `/tmp/onethrone-x/srv/thing.toml`,
+and a report that says `onethrone shrink /tmp/onethrone-x/srv/results/...` arrives with `/srv/results/...`.
+"""
+
+from __future__ import annotations
+
+import gzip
+import os
+import re
+import site
+import stat
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+import onethrone
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.plan import CampaignPlan, Notify
+from onethrone.harness.campaign.remote.messages import BYTES_MAX, File, Files, Kit, unpack
+from onethrone.harness.common import files, toml
+from onethrone.harness.hosts.provision.registry import is_local
+from onethrone.harness.plan.schema import Plan, host_names, system_of
+from onethrone.harness.systems import notation, uploads
+from onethrone.harness.systems.lease.file import store_file
+from onethrone.harness.systems.toml_system import programs, sources
+
+_FOLDER = File(stat.S_IFDIR)
+_RUN_DEPTH = 3
+"""Parts in the path of a run's own file, from its job's folder.  The logs of its hosts lie deeper."""
+
+
+def lab_plan(plan: CampaignPlan) -> CampaignPlan:
+    """The plan with only those ensembles that any machine can make."""
+    ensembles = tuple(name for name in plan.hosts.ensembles if is_local(plans.spec_of(plan, name)))
+    return plans.with_hosts(plan, ensembles=ensembles)
+
+
+def _runs(plan: CampaignPlan) -> Iterator[Plan]:
+    return filter(None, (plans.any_run(lab_plan(plan), target) for target in plan.targets))
+
+
+def uploads_of(plan: CampaignPlan) -> set[Path]:
+    """The files and folders that the plan's labs get from the user's disk."""
+    servers = (system_of(run).server(host) for run in _runs(plan) for host in host_names(run))
+    return {_absolute(each.upload) for server in servers for each in server.needed_programs if each.upload}
+
+
+def _absolute(path: str | Path) -> Path:
+    return Path(os.path.abspath(path))
+
+
+# ---- on the controller -----------------------------------------------------------------------------------------------
+
+
+def needed_files(plan: CampaignPlan) -> dict[Path, bool]:
+    """What the workers need, and whether a plan may name it.  Raises UsageError if that is too much."""
+    needed = dict.fromkeys([*_descriptions(plan), *_modules(plan), *(folders := uploads_of(plan))], True)
+    needed |= {path: False for folder in folders if folder.is_dir() for path in uploads.contents(folder)}
+    sizes = {path: path.stat().st_size for path in needed if os.path.isfile(path)}
+    if (size := sum(sizes.values())) > BYTES_MAX:
+        raise UsageError(
+            f"--scheduler: each worker would get {size >> 20} MB of your files, and {BYTES_MAX >> 20} MB is the most; "
+            f"the largest is {max(sizes, key=sizes.__getitem__)}",
+            remedy="Install the program on each machine, in place of uploading it.",
+        )
+    return needed
+
+
+def _descriptions(plan: CampaignPlan) -> Iterator[Path]:
+    """Each system file, with the files that it names."""
+    for run in _runs(plan):
+        settings = msgspec.structs.asdict(run.system_settings) if run.system_settings else None
+        pending = [(name, settings) for text in (run.system, *run.hosts.systems.values()) for name in _files_in(text)]
+        for path, its_settings in pending:
+            document = toml.read(path, noun="system file")
+            yield _absolute(path)
+            yield from (_absolute(sources.find(path, name)) for name in sources.names(document, its_settings))
+            if (note := sources.folder_of(path) / programs.ORIGIN).is_file():
+                yield _absolute(note)
+            if store := store_file(document, path, its_settings):
+                pending.append((Path(store.name), notation.settings_table(store.settings)))
+
+
+def _files_in(text: str) -> list[Path]:
+    return [Path(name) for name in notation.files_in(text)]
+
+
+def _modules(plan: CampaignPlan) -> Iterator[Path]:
+    """The user's modules that loading the plan has imported: those here, or beside a file that it names."""
+    references = [text for each in plan.targets for text in (*(each.promises or ()), each.workload.custom_client)]
+    named = [Path(file) for text in references if (file := text.rpartition(":")[0]).endswith(".py")]
+    yield from named
+    theirs = [Path.cwd(), *(next(up for up in file.parents if not (up / "__init__.py").exists()) for file in named)]
+    installed = [sys.prefix, sys.base_prefix, site.getusersitepackages(), *onethrone.__path__]
+    for name, module in list(sys.modules.items()):
+        path = Path(getattr(module, "__file__", None) or "")
+        if name != "__main__" and any(map(path.is_relative_to, theirs)) and not any(map(path.is_relative_to, installed)):
+            yield path
+
+
+def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
+    """Raises UsageError if the user's files cannot travel."""
+    needed = needed_files(plan)
+    packed = {}
+    try:
+        for path, is_named in needed.items():
+            packed[_name(path)] = _pack(path, follow_link=is_named)
+            if path.name == programs.ORIGIN:
+                packed.setdefault(path.read_bytes().lstrip(b"/") or b"tmp", _FOLDER)
+    except OSError as error:
+        raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
+    text = msgspec.structs.replace(plan, notify=Notify()).to_toml()  # the address may be a secret
+    named = [bytes(path) for path, is_named in needed.items() if is_named]
+    return Kit(bytes(campaign.absolute()), os.getcwdb(), os.path.expanduser(b"~"), text, packed, named)
+
+
+def _name(path: Path) -> bytes:
+    return bytes(path).lstrip(b"/")
+
+
+def _pack(path: Path, *, follow_link: bool) -> File:
+    mode = path.stat().st_mode if follow_link else path.lstat().st_mode
+    if stat.S_ISLNK(mode):
+        return File.of(os.readlink(bytes(path)), mode)
+    return _FOLDER if stat.S_ISDIR(mode) else File.of(files.read(path, BYTES_MAX), mode)
+
+
+# ---- on a worker -----------------------------------------------------------------------------------------------------
+
+
+class Mirror:
+    """A deputy's copy of what it needs of the controller's machine."""
+
+    def __init__(self, root: Path, kit: Kit) -> None:
+        """Unpack the kit into an empty folder.  Raises OSError."""
+        self._root, self._home = bytes(root), kit.home
+        self.campaign, self.cwd = (Path(os.fsdecode(self._root + path)) for path in (kit.campaign, kit.cwd))
+        named = b"|".join(map(re.escape, kit.named)) or b"(?!)"
+        self._named = re.compile(rb"""(?<=["'=])(?=(?:%s)(?:["'@:,]|/\w+=))""" % named)
+        unpack(kit.files, root)
+        for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
+            if path.name == programs.ORIGIN:
+                path.write_bytes(self._root + path.read_bytes())
+            elif path.suffix == notation.FILE and _is_description(path):
+                path.write_bytes(self.rooted(self._with_rooted_uploads(path.read_bytes())))
+        for folder in (self.campaign / "runs", self.cwd):
+            folder.mkdir(parents=True, exist_ok=True)
+
+    def rooted(self, text: bytes) -> bytes:
+        """A plan or a system file, with the root before each path of a file that was sent."""
+        return self._named.sub(lambda _: self._root, text)
+
+    def _with_rooted_uploads(self, text: bytes) -> bytes:
+        """Their paths may hold `~` or `{version}`, and so differ from those of the files."""
+        absolute = rb"""(\bupload\s*=\s*["'])(~?)(?=/)"""
+        return re.sub(absolute, lambda match: match[1] + self._root + (match[2] and self._home), text)
+
+    def pack(self, folder: Path) -> Files:
+        """A job's files for the controller.  Beyond `BYTES_MAX`, the largest logs of its hosts stay behind."""
+        sizes = {path: path.stat().st_size for path in files.walk(folder) if path.is_file() and not path.is_symlink()}
+        is_log = {path: len(path.relative_to(folder).parts) > _RUN_DEPTH for path in sizes}
+        packed, room = {}, BYTES_MAX - (1 << 20)
+        left_out = []
+        for path in sorted(sizes, key=lambda path: (is_log[path], sizes[path])):
+            name = path.relative_to(folder)
+            if (room := room - sizes[path]) < 0:
+                left_out.append(f"onethrone: {name} was too large to be sent from its worker\n")
+            else:
+                packed[bytes(name)] = File.of(path.read_bytes() if is_log[path] else self._unrooted(path))
+        if left_out:
+            packed[b"left-out.txt"] = File.of(os.fsencode("".join(left_out)))
+        return packed
+
+    def _unrooted(self, path: Path) -> bytes:
+        content = path.read_bytes()
+        if path.suffix != ".gz":
+            return content.replace(self._root, b"")
+        plain = gzip.decompress(content)
+        return gzip.compress(plain.replace(self._root, b""), 6) if self._root in plain else content
+
+
+def _is_description(path: Path) -> bool:
+    """A TOML file may also be a server's configuration, which has to arrive as it is."""
+    try:
+        return "start" in toml.read(path, noun="system file")
+    except UsageError:
+        return False
