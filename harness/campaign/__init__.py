@@ -5,6 +5,7 @@
     forecast           how many runs each target will get, for `--dry-run` and to refuse a night that is too short
     host_check         checks every ensemble of hosts, and that each system starts, before the campaign does
     controller         assigns jobs to workers, and stops children that hang (`harness.series` has the children)
+    launcher, remote   start a run's children on this machine, or on a worker of a Dask cluster
     journal            `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
     totals             the journal, added up
     state              the journal and its totals, kept in step; plans new jobs and limits disk use

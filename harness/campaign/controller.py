@@ -4,6 +4,8 @@ A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is
 that is made on this machine is many workers, of which as many work as there is room for (`harness.series.pool`). The
 controller polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
 
+With a Dask cluster, each run that one of its machines has room for is a worker too (`harness.campaign.remote`).
+
 A run on hosts takes two children: the run itself (a `RunProcess`), and then its judge, which also handles a run that
 hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
 (replay, shrink) run on the simulator's workers, before their next batch. A failure of a real system is shrunk by the
@@ -39,35 +41,35 @@ import msgspec
 from onethrone.harness import HarnessError
 from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.batch import BatchDeadlines, abandon
+from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
+from onethrone.harness.campaign.launcher import BACKOFF_S, JUDGE_OUT, Launcher, backoff_s
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, local_ensembles, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.remote.machines import JobLost, Machine, Machines, RemoteJob
 from onethrone.harness.campaign.rotation import targets_on
 from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
-from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.pool import Pool
-from onethrone.harness.series.process import RunProcess
 
 POLL_S = 0.1
 STATUS_S = 0.5
 HEARTBEAT_S = 30.0
-BACKOFF_S, BACKOFF_MAX_S = 2.0, 300.0
 OVERTIME_S = 900.0
 """Extra seconds for repeats and follow-ups after the time is up."""
 REPORT_S = 300.0
 """Deadline for writing the report."""
 TRIES = 3
 """Maximum number of times that a batch is started without finishing a seed."""
-JUDGE_OUT = "judge.out"
-"""The standard output of a run's judge, which reads that of the run."""
+LOSSES_MAX = 3
+"""A job that was lost this often stays on this machine, since it may be what ruins the others."""
 
 
 @dataclass
@@ -95,8 +97,9 @@ class Worker:
     shared: EnsembleState = field(default_factory=EnsembleState)
     pool: Pool | None = None
     """The room that it shares with others, if its hosts are made on this machine."""
-    child: ChildProcess | None = None
-    deadlines: BatchDeadlines | None = None
+    machine: Machine | None = None
+    """Where it runs its one job, if that is not here."""
+    child: ChildProcess | RemoteJob | None = None
     pending: PendingJob | None = None
     judging: bool = False
     started_at: float = 0.0
@@ -111,7 +114,13 @@ class Controller:
     """One session of a campaign.  `run` returns when the time is up, or it has to stop."""
 
     def __init__(
-        self, folder: Path, plan: CampaignPlan, length_s: float, log: Callable[[str], None], trust: Trust = NO_TRUST
+        self,
+        folder: Path,
+        plan: CampaignPlan,
+        length_s: float,
+        log: Callable[[str], None],
+        trust: Trust = NO_TRUST,
+        scheduler: str = "",
     ) -> None:
         """Lock the campaign for a session of `length_s` seconds. Raises UsageError if another controller has it."""
         self.folder = folder
@@ -119,6 +128,8 @@ class Controller:
         self._log = log
         self._length_s = length_s
         self._run_lengths_s = run_lengths_s(plan)
+        self._launcher = Launcher(folder, plan)
+        self._machines = Machines(scheduler, folder, plan, self._on_machine_change)
         self.state = CampaignState(folder, plan, log, trust)
         self.state.on_full = self._on_disk_full
         self._notifier = Notifier(self.state, log)
@@ -170,10 +181,13 @@ class Controller:
         self._handle_signals()
         self._check_clock()
         self._stop_if_full("hosts" if self.plan.hosts.ensembles else "simulate")
+        self._machines.poll()
         for worker in self.workers:
             if worker.child is not None:
                 self._poll_child(worker)
+        self.workers = [worker for worker in self.workers if worker.child or not worker.machine]
         self._assign_all()
+        self._assign_to_machines()
         self._write_report()
         self._notifier.poll()
         self._show_status()
@@ -234,13 +248,25 @@ class Controller:
 
     def _poll_child(self, worker: Worker) -> None:
         assert worker.child is not None
-        if worker.deadlines is not None:
-            worker.deadlines.poll()
-        code = worker.child.poll()
-        if code is None:
+        try:
+            code = worker.child.poll()
+        except JobLost as error:
+            self._on_lost(worker, str(error))
             return
-        child, worker.child, worker.deadlines = worker.child, None, None
-        self._on_exit(worker, code, child.why)
+        if code is not None:
+            child, worker.child = worker.child, None
+            self._on_exit(worker, code, child.why)
+
+    def _on_lost(self, worker: Worker, why: str) -> None:
+        pending, worker.pending, worker.child = worker.pending, None, None
+        assert pending is not None
+        self.state.append("lost", id=pending.job.id, why=why)
+        self.state.waiting.append(pending)
+        self._log(f"{pending.job.id}  lost on {(worker.machine or self._launcher).name}, so it runs again")
+
+    def _on_machine_change(self, name: str, problem: str) -> None:
+        self.state.append("machine", name=name, why=problem)
+        self._log(f"{name} takes no runs for now: {problem}" if problem else f"{name} takes runs")
 
     def _halt(self, why: str, details: str = "") -> None:
         """Start no more runs.  The log has the `details` in place of `why`."""
@@ -261,6 +287,18 @@ class Controller:
                     running[worker.pool] += 1
                     worker.pool.started()
 
+    def _assign_to_machines(self) -> None:
+        """Give a run to each other machine that has room.  The ensembles that it can make take turns."""
+        if not any(machine.room for machine in self._machines):
+            return
+        models = {each.name: each for each in self.workers if each.pool or each.kind == "simulate"}
+        for machine in self._machines:
+            for model in sorted(models.values(), key=lambda each: self.state.totals.assigned.get(each.name, 0)):
+                if model.kind in machine.room:
+                    worker = Worker(model.name, model.kind, EnsembleState(model.shared.took_s), machine=machine)
+                    self._assign(worker)
+                    self.workers += [worker] if worker.child else []
+
     def _assign(self, worker: Worker) -> None:
         now = time.monotonic()
         waiting = next((pending for pending in self.state.waiting if self._is_ready(pending, worker, now)), None)
@@ -268,7 +306,9 @@ class Controller:
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
         elif not self._stop_reason and now >= worker.shared.backoff_until and worker.kind != "follow":
-            shrinks = [each for each in self._waiting_shrinks() if each.job.worker == worker.name]
+            shrinks = [
+                each for each in self._waiting_shrinks() if each.job.worker == worker.name and not worker.machine
+            ]
             if shrinks and not self.state.in_first_round(worker.name) and not self._is_shrinking(worker.name):
                 self._start_shrinking(worker, shrinks)
             else:
@@ -334,10 +374,12 @@ class Controller:
     def _is_ready(self, pending: PendingJob, worker: Worker, now: float) -> bool:
         """Whether this worker may take a waiting job."""
         job = pending.job
+        if worker.machine and (not job.is_run or pending.exited or pending.losses >= LOSSES_MAX):
+            return False
         if job.kind == "hosts":
             here = worker.kind == "hosts" and worker.name == job.worker
             if self._stop_reason:
-                may_start = bool(job.repeats) and self._is_overtime()
+                may_start = bool(job.repeats or pending.losses) and self._is_overtime()
             else:
                 may_start = not (here and job.repeats and self.state.in_first_round(worker.name))
             return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
@@ -350,7 +392,7 @@ class Controller:
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
-            pending.job.repeats or not (pending.job.is_run or pending.job.shrinks_on_hosts)
+            pending.job.repeats or pending.losses or not (pending.job.is_run or pending.job.shrinks_on_hosts)
             for pending in self.state.waiting
         )
 
@@ -370,31 +412,26 @@ class Controller:
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            worker.child = self._judge(pending, folder) if worker.judging else self._child(worker, job, folder)
+            if worker.judging:
+                worker.child = self._launcher.judge(folder, pending.code, pending.why)
+            else:
+                worker.child = self._child(worker, job, folder)
         except OSError as error:
             self._failed_to_start(worker, pending, error)
             return
         if not worker.judging:
-            self.state.append("begin", id=job.id, pid=worker.child.pid)
+            where = {"on": worker.machine.name} if worker.machine else {"pid": worker.child.pid}
+            self.state.append("begin", id=job.id, **where)
 
-    def _judge(self, pending: PendingJob, folder: Path) -> ChildProcess:
-        """Start the judge of a run on hosts.  Raises OSError."""
-        ending, limits = _ending(pending), self.plan.deadlines
-        why = exit_reason(pending.code, folder) if ending == "failed" else pending.why
-        child = ChildProcess(["judge", str(self.folder), pending.job.id, ending, why], folder, limits.end_s, JUDGE_OUT)
-        child.allow(limits.judge_s, "judging")
-        return child
-
-    def _child(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
+    def _child(self, worker: Worker, job: Job, folder: Path) -> ChildProcess | RemoteJob:
         """Write the files that the job's child needs, and start it with its first deadline.  Raises OSError."""
         if not job.is_run:
             return self._follow_up(worker, job, folder)
         self._save_spec(job, folder)
+        launcher = worker.machine or self._launcher
         if job.kind == "hosts":
-            return self._run_on_hosts(job, folder)
-        child = ChildProcess(["simulate", str(self.folder), job.id], folder, self.plan.deadlines.end_s)
-        worker.deadlines = BatchDeadlines(folder, self.plan, child)
-        return child
+            return launcher.run(folder, self._run_plan(job), self._run_lengths_s[job.target])
+        return launcher.batch(folder)
 
     def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
         limits = self.plan.deadlines
@@ -410,14 +447,11 @@ class Controller:
         child.allow(deadline_s, step)
         return child
 
-    def _run_on_hosts(self, job: Job, folder: Path) -> RunProcess:
-        plan, limits = self.plan, self.plan.deadlines
+    def _run_plan(self, job: Job) -> Plan:
+        plan = self.plan
         hosts = hosts_of(plan, job.worker, job.servers)
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
-        run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
-        length_s = self._run_lengths_s[job.target]
-        deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines)
+        return run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         self.state.on_write_error(error)
@@ -459,13 +493,19 @@ class Controller:
             if code < 0 and job.worker != SIMULATOR:
                 self._wait_for_healing(job)
             if job.kind == "hosts":
-                self._start(worker, pending, judge=True)
+                self._on_run_exit(worker, pending, folder)
             elif job.shrinks_on_hosts:
                 self._on_shrink_exit(worker, job, code, why)
             else:
                 worker.pending = None
                 if why != INTERRUPTED:  # otherwise the next session starts it again
                     self.state.count_follow_up(job, code, why)
+
+    def _on_run_exit(self, worker: Worker, pending: PendingJob, folder: Path) -> None:
+        if outcome := outcomes.load(folder):  # it was judged where it ran
+            self._count(worker, outcome)
+        else:
+            self._start(worker, pending, judge=True)
 
     def _wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
@@ -522,8 +562,8 @@ class Controller:
             failed, shared = bool(outcome.harness) and not outcome.invalid, worker.shared
             shared.failures_in_a_row = shared.failures_in_a_row + 1 if failed else 0
             if failed and pending.why != INTERRUPTED:
-                backoff_s = min(BACKOFF_MAX_S, BACKOFF_S * 2 ** min(shared.failures_in_a_row, 10))
-                shared.backoff_until = max(shared.backoff_until, time.monotonic() + backoff_s)
+                until = time.monotonic() + backoff_s(shared.failures_in_a_row)
+                shared.backoff_until = max(shared.backoff_until, until)
 
     # ---- the disk --------------------------------------------------------------------------------------------------
 
@@ -593,6 +633,7 @@ class Controller:
 
     def _finish(self) -> None:
         """Log why the session ended, write the report, and call the webhook."""
+        self._machines.close()
         with contextlib.suppress(OSError, HarnessError):
             self.state.append("over", why=self._stop_reason or "the controller failed")
         if self._report is not None:
@@ -631,13 +672,6 @@ def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
     local = local_ensembles(plan)
     others = [Worker(name, "hosts", shared[name]) for name in plan.hosts.ensembles if name not in local]
     return others + [Worker(name, "hosts", shared[name], pool) for _ in range(pool.maximum) for name in local]
-
-
-def _ending(run: PendingJob) -> str:
-    """See `harness.campaign.host_run.judge`."""
-    if run.why:
-        return "aborted" if run.why == INTERRUPTED else "late"
-    return "complete" if run.code in exit_codes.JUDGED else "failed"
 
 
 def _rss_mb() -> float:

@@ -8,11 +8,13 @@ The format
 =============  ========================================================================================================
 `session`      a controller started: `pid`, `length_s` (how long it intends to run)
 `plan`         a job was planned: `job`. So every job has an id before it starts.
-`begin`        its process started: `id`, `pid`
+`begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
+`lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
 `count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
 `thin`         the folder of a passing run was removed: `id`
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
+`machine`      the Dask worker `name` takes runs, or `why` it does not
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`
 =============  ========================================================================================================
@@ -24,7 +26,8 @@ Those of `harness.series.journal`, and:
 
 1.  `plan` is written before the action, all other entries after it.
 2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run on
-    hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`.
+    hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`. Only a run that left no history
+    here, as on another machine, begins again.
 3.  Only `count` counts, and each id has one. A second one is an error that names the line.
 """
 

@@ -99,6 +99,8 @@ class PendingJob(msgspec.Struct):
     exited: bool = False
     code: int = 0
     why: str = ""
+    losses: int = 0
+    """How often another machine took it, and sent no result."""
 
 
 class RepeatedRun(msgspec.Struct):
@@ -271,6 +273,8 @@ class Totals:
             self._plan(job_of(entry))
         elif kind == "begin":
             self._pending_job(entry).started = True
+        elif kind == "lost":
+            self._pending_job(entry).losses += 1
         elif kind == "end":
             pending = self._pending_job(entry)
             pending.exited, pending.code, pending.why = True, entry["code"], entry["why"]

@@ -24,6 +24,7 @@ from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
+from onethrone.harness.campaign.remote import mirror
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli.compile import suggest_compiling
@@ -33,6 +34,7 @@ from onethrone.harness.cli.options import (
     RESULTS,
     SAFETY,
     Duration,
+    dask_workers,
     flag,
     flags,
     with_system,
@@ -68,6 +70,7 @@ class _Options:
     length_s: float | None
     hosts: tuple[str, ...]
     jobs: int | None
+    scheduler: str | None
     of_run: Options
     dry_run: bool
     init: bool
@@ -126,6 +129,7 @@ class _Options:
 @click.option(
     "--jobs", type=click.IntRange(1, 1024), help="Number of labs side by side. Default: as many as the machine carries."
 )
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Also make labs on the workers of this Dask cluster.")
 @flags(
     "ssh_config",
     *SAFETY,
@@ -170,6 +174,8 @@ def _check_options(options: _Options) -> None:
     if options.init and (options.resume or options.dry_run):
         other = "--resume continues a campaign" if options.resume else "--dry-run writes nothing"
         raise UsageError(f"--init writes a plan, and {other}; give one of them")
+    if options.init and options.scheduler:
+        raise UsageError("a plan names no cluster", remedy="Give --scheduler when you start the campaign.")
     if options.init and options.has_limits:
         raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
     if options.resume and (options.systems or options.changes or shaping):
@@ -203,6 +209,7 @@ def _start(options: _Options) -> int:
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
+    _check_cluster(plan, options)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
     for target in expected.targets:
@@ -213,6 +220,19 @@ def _start(options: _Options) -> int:
             plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options)
+
+
+def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
+    """Raise UsageError if the cluster of --scheduler is out of reach, or of no use to this plan."""
+    if not options.scheduler:
+        return
+    if not (mirror.lab_plan(plan).hosts.ensembles or plan.simulator.processes):
+        raise UsageError(
+            "--scheduler: workers make labs, and this campaign runs only on your own hosts",
+            remedy="Leave out --scheduler, or add --hosts lab:5.",
+        )
+    mirror.needed_files(plan)
+    dask_workers(options.scheduler, options.quiet)
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
@@ -236,6 +256,7 @@ def _resume(options: _Options) -> int:
     length_s = options.length_s or max(0.0, plan.length_s - active_s)
     if options.dry_run:
         return _print_forecast(forecast.forecast(plan, length_s), options.as_json)
+    _check_cluster(plan, options)
     return _run_session(folder, plan, length_s, True, options)
 
 
@@ -339,7 +360,7 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     progress = Progress(quiet=options.quiet)
     log = progress.log
     run_folder = folders.reopen(folder)
-    session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run))
+    session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
     if length_s and plan.simulator.processes and not options.quiet:
         suggest_compiling()

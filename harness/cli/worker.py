@@ -6,6 +6,8 @@
     judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN           the report
+    deputy LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
+    check CAMPAIGN            whether that worker can make the campaign's labs
     command ...               `onethrone ...`
 
 A child ends when its parent does: the kernel sends it SIGTERM then, which a run on hosts takes as Ctrl-C.
@@ -39,6 +41,10 @@ def main(argv: list[str]) -> int:
         os.dup2(2, 1)  # custom promises and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
+    if task in ("deputy", "check"):
+        from onethrone.harness.campaign.remote import deputy
+
+        return deputy.serve(float(arguments[0])) if task == "deputy" else deputy.check(Path(arguments[0]))
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
     if task == "simulate":

@@ -6,8 +6,6 @@ It reads messages from standard input, and answers each on standard output: firs
 
 from __future__ import annotations
 
-import contextlib
-import hashlib
 import os
 import select
 import shutil
@@ -22,13 +20,12 @@ from typing import BinaryIO, NoReturn, TypeVar
 
 import msgspec
 
-import onethrone
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.launcher import Launcher, backoff_s
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, unpack
+from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of
 from onethrone.harness.campaign.remote.relay import HEADER_BYTES, framed
 from onethrone.harness.campaign.state import MB
@@ -46,16 +43,7 @@ _ENDING = (*signals.TERMINATING, signal.SIGALRM)
 AnyPlan = TypeVar("AnyPlan", Plan, CampaignPlan)
 
 
-def code_digest() -> bytes:
-    """Differs between two installations whose sources differ."""
-    package, digest = Path(onethrone.__path__[0]), hashlib.sha256()
-    for part in ("harness", "nemesis", "checker", "node"):
-        for path in sorted(path for pattern in ("*.py", "*.toml") for path in (package / part).rglob(pattern)):
-            digest.update(path.read_bytes())
-    return digest.digest()
-
-
-def serve(lease_s: float) -> None:
+def serve(lease_s: float) -> NoReturn:
     """Answer the controller until it dismisses us, or is silent for `lease_s`."""
     replies = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # the user's modules may print
@@ -79,7 +67,7 @@ def _ignore_signals() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def _answer(root: Path, replies: BinaryIO, lease_s: float) -> None:
+def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
     """The lease is a timer of the kernel, since a frozen worker can also block a read or a write."""
 
     def exchange(reply: bytes, deputy: Deputy | None, wait_s: float) -> bytes:
@@ -243,8 +231,7 @@ def check(campaign: Path) -> int:
                 raise UsageError(why, remedy="To leave that kind out everywhere, add it to [hosts] unsupported_faults.")
         host_check.start_systems(plan, campaign / "check", lambda _: None)
     except (UsageError, HarnessError) as error:
-        with contextlib.suppress(OSError):
-            print(" ".join(str(error).split()), file=sys.stderr)
+        print(" ".join(str(error).split()), file=sys.stderr)
         return exit_codes.WRONG_INPUT
     return 0
 

@@ -32,13 +32,11 @@ from onethrone.harness.campaign.journal import SEEDS, SPEC
 from onethrone.harness.campaign.launcher import backoff_s
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.remote import relay
-from onethrone.harness.campaign.remote.deputy import code_digest
-from onethrone.harness.campaign.remote.messages import File, Finished, Order, Reply, Request, unpack
+from onethrone.harness.campaign.remote.messages import File, Finished, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import kit_of
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.simulator.sweep import CONNECT_S
 from onethrone.harness.systems.toml_system import sources
 
 T = TypeVar("T")
@@ -85,7 +83,7 @@ class _Link:
         logging.getLogger("distributed").setLevel(logging.CRITICAL + 1)  # we say what is lost, once
         async with asyncio.timeout(LEASE_S):
             if self._client is None or self._client.status == "closed":
-                options = {"asynchronous": True, "timeout": CONNECT_S, "set_as_default": False}
+                options = {"asynchronous": True, "timeout": CLOSE_S, "set_as_default": False}
                 self._client = await Client(self._scheduler, **options)  # type: ignore[no-untyped-call]
             return list(await self._client.nthreads())
 
@@ -205,7 +203,11 @@ class Machine:
         if not self._session:
             job.finished = Finished(folder.name, lost=self._problem or "it is gone")
             return job
-        sent = {os.fsencode(name): File.of((folder / name).read_bytes()) for name in (SPEC, SEEDS) if (folder / name).exists()}
+        sent = {
+            os.fsencode(name): File.of((folder / name).read_bytes())
+            for name in (SPEC, SEEDS)
+            if (folder / name).exists()
+        }
         self._request.start.append(Order(folder.name, sent, run.to_toml() if run else "", length_s))
         self._jobs[folder.name] = job
         self.room.discard(kind)
@@ -257,7 +259,9 @@ class Machine:
             self._call.cancel()
         for name, job in self._jobs.items():
             job.finished = Finished(name, lost=why)
-        dismissed = self._link.submit(self._link.dismiss(self.name, self._session) if self._session else asyncio.sleep(0))
+        dismissed = self._link.submit(
+            self._link.dismiss(self.name, self._session) if self._session else asyncio.sleep(0)
+        )
         self._session, self._jobs, self._request, self._call, self.room = "", {}, Request(), None, set()
         self._failures_in_a_row += 1
         self._call_at = time.monotonic() + backoff_s(self._failures_in_a_row)
@@ -267,11 +271,16 @@ class Machine:
 class Machines:
     """The workers of a Dask cluster, as they come and go."""
 
-    def __init__(self, scheduler: str, campaign: Path, plan: CampaignPlan) -> None:
-        """Raises UsageError if the user's files cannot travel."""
-        self.on_change: Callable[[str, str], None] = lambda name, problem: None
-        """Called with a worker or the scheduler, and why it takes no runs; "" when it takes them."""
-        self._scheduler, self._link = scheduler, _Link(scheduler, campaign, plan)
+    def __init__(
+        self, scheduler: str, campaign: Path, plan: CampaignPlan, on_change: Callable[[str, str], None]
+    ) -> None:
+        """Without a `scheduler` there are none.  Raises UsageError if the user's files cannot travel.
+
+        Args:
+            on_change: Receives a worker or the scheduler, and why it takes no runs; "" when it takes them.
+        """
+        self._scheduler, self._on_change = scheduler, on_change
+        self._link = _Link(scheduler, campaign, plan) if scheduler else None
         self._machines: dict[str, Machine] = {}
         self._listing: Future[list[str]] | None = None
         self._list_at = 0.0
@@ -281,31 +290,34 @@ class Machines:
         return iter(self._machines.values())
 
     def poll(self) -> None:
+        if self._link is None:
+            return
         if self._listing is None and time.monotonic() >= self._list_at:
             self._listing = self._link.submit(self._link.workers())
         elif self._listing is not None and self._listing.done():
-            self._on_listing(self._listing)
+            self._on_listing(self._link, self._listing)
             self._listing, self._list_at = None, time.monotonic() + LIST_S
         for machine in self:
             machine.poll()
 
-    def _on_listing(self, listing: Future[list[str]]) -> None:
+    def _on_listing(self, link: _Link, listing: Future[list[str]]) -> None:
         error = listing.exception()
         if bool(error) != self._is_cut_off:
             self._is_cut_off = bool(error)
-            self.on_change(self._scheduler, _describe(error) if error else "")
+            self._on_change(self._scheduler, _describe(error) if error else "")
         names = set() if error else set(listing.result())
         for name in self._machines.keys() - names:
             self._machines.pop(name).lose("its scheduler is out of reach" if error else "it has left the cluster")
         for name in sorted(names - self._machines.keys()):
-            self._machines[name] = Machine(self._link, name, functools.partial(self.on_change, name))
+            self._machines[name] = Machine(link, name, functools.partial(self._on_change, name))
 
     def close(self) -> None:
         """Dismiss every deputy.  Waits for twice `CLOSE_S` at most."""
         if self._listing is not None:
             self._listing.cancel()
         wait([machine.give_up("the campaign has ended") for machine in self], CLOSE_S)
-        self._link.close()
+        if self._link is not None:
+            self._link.close()
 
 
 def _describe(error: BaseException) -> str:

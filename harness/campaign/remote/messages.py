@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import stat
 import zlib
 from pathlib import Path
 
 import msgspec
+
+import onethrone
 
 BYTES_MAX = 256 << 20
 """Maximum size of the user's files, and of those of one job, before compression."""
@@ -84,6 +87,15 @@ class Reply(msgspec.Struct):
     """The kinds of job of which one more may start."""
     problem: str = ""
     """Why this machine takes no runs on hosts."""
+
+
+def code_digest() -> bytes:
+    """Differs between two installations whose sources differ."""
+    package, digest = Path(onethrone.__path__[0]), hashlib.sha256()
+    for part in ("harness", "nemesis", "checker", "node"):
+        for path in sorted(path for pattern in ("*.py", "*.toml") for path in (package / part).rglob(pattern)):
+            digest.update(path.read_bytes())
+    return digest.digest()
 
 
 def unpack(files: Files, folder: Path) -> None:

@@ -106,7 +106,11 @@ def _modules(plan: CampaignPlan) -> Iterator[Path]:
     installed = [sys.prefix, sys.base_prefix, site.getusersitepackages(), *onethrone.__path__]
     for name, module in list(sys.modules.items()):
         path = Path(getattr(module, "__file__", None) or "")
-        if name != "__main__" and any(map(path.is_relative_to, theirs)) and not any(map(path.is_relative_to, installed)):
+        if (
+            name != "__main__"
+            and any(map(path.is_relative_to, theirs))
+            and not any(map(path.is_relative_to, installed))
+        ):
             yield path
 
 
@@ -117,8 +121,8 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
     try:
         for path, is_named in needed.items():
             packed[_name(path)] = _pack(path, follow_link=is_named)
-            if path.name == programs.ORIGIN:
-                packed.setdefault(path.read_bytes().lstrip(b"/") or b"tmp", _FOLDER)
+            if path.name == programs.ORIGIN and (origin := path.read_bytes().lstrip(b"/")):
+                packed.setdefault(origin, _FOLDER)
     except OSError as error:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
     text = msgspec.structs.replace(plan, notify=Notify()).to_toml()  # the address may be a secret
