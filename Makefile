@@ -97,7 +97,7 @@ loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an ho
 ##@ Long checks, not in CI
 
 journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that need hosts for minutes (1 hour)
-	$(PYTEST) tests/journeys
+	$(PYTEST) tests/journeys tests/harness/campaign/test_remote.py
 
 attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody else runs: ZooKeeper, NATS, ovsdb (15 minutes)
 	$(PYTEST) -m attach
