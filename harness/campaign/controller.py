@@ -262,7 +262,7 @@ class Controller:
         assert pending is not None
         self.state.append("lost", id=pending.job.id, why=why)
         self.state.waiting.append(pending)
-        self._log(f"{pending.job.id}  lost on {(worker.machine or self._launcher).name}, so it runs again")
+        self._log(f"{pending.job.id}  lost on {(worker.machine or self._launcher).name}, so it runs again: {why}")
 
     def _on_machine_change(self, name: str, problem: str) -> None:
         self.state.append("machine", name=name, why=problem)

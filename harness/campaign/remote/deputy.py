@@ -23,7 +23,7 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.launcher import Launcher, backoff_s
+from onethrone.harness.campaign.launcher import BACKOFF_MAX_S, Launcher, backoff_s
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of
@@ -123,6 +123,8 @@ class Deputy:
         self._check: ChildProcess | None = None
         self._check_at: float | None = 0.0 if lab_plan(self._plan).hosts.ensembles else float("inf")
         """When to check this machine; None while it is trusted to make labs."""
+        self._batches_at = 0.0
+        """Until then it takes no batch, since one could not be started or sent back."""
         self._failures_in_a_row = 0
         self._problem = ""
 
@@ -142,7 +144,8 @@ class Deputy:
         labs = sum(job.on_hosts for job in self._jobs.values())
         room = {
             "hosts": self._pool.has_room(labs) and self._check_at is None,
-            "simulate": len(self._jobs) - labs < self._plan.simulator.processes,
+            "simulate": len(self._jobs) - labs < self._plan.simulator.processes
+            and time.monotonic() >= self._batches_at,
         }
         return {kind for kind in room if room[kind]}
 
@@ -157,7 +160,7 @@ class Deputy:
             else:
                 self._jobs[order.id] = _Job(self._launcher.batch(folder), on_hosts=False)
         except (OSError, UsageError) as error:
-            self._hand_back(folder, f"it could not be started: {error}")
+            self._hand_back(folder, f"it could not be started: {error}", on_hosts=bool(order.plan))
 
     def poll(self) -> None:
         self._poll_check()
@@ -167,7 +170,9 @@ class Deputy:
                 try:
                     self._on_exit(job, folder, code)
                 except OSError as error:
-                    self._hand_back(folder, f"its files could not be written or read: {error.strerror}")
+                    self._hand_back(
+                        folder, f"its files could not be written or read: {error.strerror}", on_hosts=job.on_hosts
+                    )
 
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
         if job.on_hosts and job.ending is None:
@@ -177,7 +182,7 @@ class Deputy:
         if job.on_hosts and (outcome := outcomes.load(folder)):  # without one, the controller judges the run
             self._pool.finished(outcome.starved)
             if outcome.harness and not outcome.folder:
-                self._hand_back(folder, outcome.harness[0].why)
+                self._hand_back(folder, outcome.harness[0].why, on_hosts=True)
                 return
             if outcome.harness and not outcome.invalid:
                 self._back_off(outcome.harness[0].why)
@@ -185,8 +190,11 @@ class Deputy:
                 self._failures_in_a_row = 0
         self._finish(folder, Finished(folder.name, *(job.ending or (code, job.child.why)), self._mirror.pack(folder)))
 
-    def _hand_back(self, folder: Path, why: str) -> None:
-        self._back_off(why)
+    def _hand_back(self, folder: Path, why: str, *, on_hosts: bool) -> None:
+        if on_hosts:
+            self._back_off(why)
+        else:
+            self._batches_at = time.monotonic() + BACKOFF_MAX_S
         self._finish(folder, Finished(folder.name, lost=why.replace(str(self._root), "")))
 
     def _finish(self, folder: Path, finished: Finished) -> None:
@@ -231,9 +239,13 @@ def check(campaign: Path) -> int:
                 raise UsageError(why, remedy="To leave that kind out everywhere, add it to [hosts] unsupported_faults.")
         host_check.start_systems(plan, campaign / "check", lambda _: None)
     except (UsageError, HarnessError) as error:
-        print(" ".join(str(error).split()), file=sys.stderr)
-        return exit_codes.WRONG_INPUT
-    return 0
+        problem = str(error)
+    except OSError as error:
+        problem = f"its labs cannot be made: {error.filename}: {error.strerror}"
+    else:
+        return 0
+    print(" ".join(problem.split()), file=sys.stderr)
+    return exit_codes.WRONG_INPUT
 
 
 def _decode(text: str, kind: type[AnyPlan]) -> AnyPlan:

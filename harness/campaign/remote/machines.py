@@ -135,7 +135,7 @@ class RemoteJob:
         if finished is None:
             return None
         if finished.lost:
-            raise JobLost(finished.lost)
+            raise JobLost(_one_line(finished.lost))
         try:
             self._save(finished)
         except (OSError, UsageError) as error:
@@ -246,11 +246,12 @@ class Machine:
     def _note(self, problem: str) -> None:
         if problem != self._problem:
             self._problem = problem
-            self._on_change(printable(" ".join(problem.split())[:500]))
+            self._on_change(_one_line(problem))
 
     def lose(self, why: str) -> None:
-        """Give up its deputy, and say so."""
-        self._note(why)
+        """Give up its deputy, and say so if it had one."""
+        if self._session:
+            self._note(why)
         self.give_up(why)
 
     def give_up(self, why: str) -> Future[None]:
@@ -318,6 +319,10 @@ class Machines:
         wait([machine.give_up("the campaign has ended") for machine in self], CLOSE_S)
         if self._link is not None:
             self._link.close()
+
+
+def _one_line(text: str) -> str:
+    return printable(" ".join(text.split())[:500])
 
 
 def _describe(error: BaseException) -> str:

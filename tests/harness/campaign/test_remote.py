@@ -147,19 +147,18 @@ def test_a_late_worker_is_used_one_without_labs_is_named_and_a_remote_failure_is
         failed = {entry["id"] for entry in entries(campaign, "count") if entry["runs"].get("invalid")}
         return [run for name in failed & counted_remotely(campaign) for run in campaign.glob(f"runs/{name}/*/2*")]
 
-    (no_folder := cluster.folder / "file").touch()
     with running(cluster, planned(cluster, ON_LABS)) as (process, campaign):
         for worker in cluster.workers:
             worker.kill()
         cluster.add_worker(nanny=True)
-        cluster.add_worker(XDG_RUNTIME_DIR=str(no_folder), PATH="/nowhere")
+        cluster.add_worker(PATH="/nowhere")
         run = until(remote_failures, "a run fails on a worker", 400)[0]
         process.send_signal(signal.SIGINT)
         assert process.wait(120) == 1
     assert is_clean(cluster)
     assert_counted_once(campaign)
     last_word = {entry["name"]: entry["why"] for entry in entries(campaign, "machine")}
-    (unusable,) = [name for name, why in last_word.items() if "lab:3" in why]
+    (unusable,) = [name for name, why in last_word.items() if "ssh-keygen" in why]
     assert unusable not in {entry.get("on") for entry in entries(campaign, "begin")}
 
     texts = {path.name: path.read_bytes() for path in run.parent.parent.rglob("*") if path.is_file()}
