@@ -26,7 +26,7 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.launcher import BACKOFF_MAX_S, Launcher, backoff_s
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
-from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of
+from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of, with_schedule_in
 from onethrone.harness.campaign.remote.relay import HEADER_BYTES, framed
 from onethrone.harness.campaign.state import MB
 from onethrone.harness.common import exit_codes, files, signals, toml
@@ -154,7 +154,7 @@ class Deputy:
         try:
             unpack(order.files, folder)
             if order.plan:
-                run = _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan)
+                run = with_schedule_in(folder, _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan))
                 self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s), on_hosts=True)
                 self._pool.started()
             else:

@@ -33,7 +33,7 @@ from onethrone.harness.campaign.launcher import backoff_s
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.remote import relay
 from onethrone.harness.campaign.remote.messages import File, Finished, Order, Reply, Request, code_digest, unpack
-from onethrone.harness.campaign.remote.mirror import kit_of
+from onethrone.harness.campaign.remote.mirror import kit_of, with_schedule_in
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan.schema import Plan
@@ -153,7 +153,8 @@ class RemoteJob:
         if self._run is not None and (run := run_folder(self._folder)):
             for copies in run.glob(f"*{sources.SUFFIX}"):
                 shutil.rmtree(copies)
-            plan_file.save(self._run, run / "plan.toml")  # we seal our own plan, never one that was sent to us
+            # We seal our own plan, never one that was sent to us.
+            plan_file.save(with_schedule_in(Path(), self._run), run / "plan.toml")
         if outcome is not None:
             unpack({_OUTCOME: outcome}, self._folder)
 
@@ -203,11 +204,12 @@ class Machine:
         if not self._session:
             job.finished = Finished(folder.name, lost=self._problem or "it is gone")
             return job
-        sent = {
-            os.fsencode(name): File.of((folder / name).read_bytes())
-            for name in (SPEC, SEEDS)
-            if (folder / name).exists()
-        }
+        inputs = [
+            folder / SPEC,
+            folder / SEEDS,
+            *([Path(run.nemesis.schedule)] if run and run.nemesis.schedule else []),
+        ]
+        sent = {os.fsencode(path.name): File.of(path.read_bytes()) for path in inputs if path.exists()}
         self._request.start.append(Order(folder.name, sent, run.to_toml() if run else "", length_s))
         self._jobs[folder.name] = job
         self.room.discard(kind)

@@ -57,6 +57,12 @@ def uploads_of(plan: CampaignPlan) -> set[Path]:
     return {_absolute(each.upload) for server in servers for each in server.needed_programs if each.upload}
 
 
+def with_schedule_in(folder: Path, run: Plan) -> Plan:
+    """If a run's plan names a schedule, it names the copy in this folder instead."""
+    schedule = run.nemesis.schedule and str(folder / Path(run.nemesis.schedule).name)
+    return run.replace(nemesis=msgspec.structs.replace(run.nemesis, schedule=schedule))
+
+
 def _absolute(path: str | Path) -> Path:
     return Path(os.path.abspath(path))
 
