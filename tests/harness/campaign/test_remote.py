@@ -6,11 +6,15 @@ import contextlib
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from onethrone.harness.campaign.remote.messages import Kit
+from onethrone.harness.campaign.remote.relay import framed
 from onethrone.harness.series import child
 from tests.journeys.record import USURPER
 from tests.support.campaigns import QUICK, entries, latest_campaign, onethrone, start_campaign, summary, until
@@ -100,6 +104,20 @@ def assert_counted_once(campaign: Path, *lost: str) -> None:
     assert len(counted) == len(set(counted))
     assert set(lost) <= set(ids(campaign, "lost")) & set(counted)
     assert summary(campaign)["harness_failed"] == 0
+
+
+def test_a_deputy_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
+    kit = Kit(b"/srv/night", b"/srv", b"/home/me", QUICK, {}, [])
+    command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "deputy", "0.2"]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as deputy:
+        assert deputy.stdin is not None
+        assert deputy.stdout is not None
+        deputy.stdin.write(framed(msgspec.msgpack.encode(kit)))
+        deputy.stdin.flush()  # and it stays open, like that of a frozen worker
+        assert deputy.wait(120) == 0
+        assert b"simulate" in deputy.stdout.read()  # it had offered to take a batch
+    assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.slow
