@@ -80,7 +80,8 @@ class _Link:
         """Their addresses.  Connects, or connects again."""
         from distributed import Client
 
-        logging.getLogger("distributed").setLevel(logging.CRITICAL + 1)  # we say what is lost, once
+        for name in ("distributed", "distributed.client"):  # we say what is lost, once
+            logging.getLogger(name).setLevel(logging.CRITICAL + 1)
         async with asyncio.timeout(LEASE_S):
             if self._client is None or self._client.status == "closed":
                 options = {"asynchronous": True, "timeout": CLOSE_S, "set_as_default": False}
@@ -307,7 +308,7 @@ class Machines:
         error = listing.exception()
         if bool(error) != self._is_cut_off:
             self._is_cut_off = bool(error)
-            self._on_change(self._scheduler, _describe(error) if error else "")
+            self._on_change(f"the cluster at {self._scheduler}", _describe(error) if error else "")
         names = set() if error else set(listing.result())
         for name in self._machines.keys() - names:
             self._machines.pop(name).lose("its scheduler is out of reach" if error else "it has left the cluster")
