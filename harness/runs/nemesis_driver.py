@@ -59,8 +59,8 @@ LOG = logging.getLogger("onethrone.nemesis")
 STEPS_AT_ONCE = 6
 STEP_DEADLINE_S = 20.0
 """For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
-LONG_WAIT = 3
-"""From this multiple of `detect_s` on, the progress lines name a wait between two rounds."""
+LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
+"""From this multiple of `detect_s` on, and from this time on, the progress lines name a wait between two rounds."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 
@@ -226,7 +226,7 @@ class NemesisDriver:
         waited_s = max(0.0, time.monotonic() - due)
         if outcome == BOUND and not entry.holds:
             self._progress.log(f"{self._watch.describe_bound()}; going on")
-        elif entry.begins_round and waited_s > LONG_WAIT * self._detect_s:
+        elif entry.begins_round and waited_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
             advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s
