@@ -22,11 +22,13 @@ The rules:
     time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
 5.  A run that is unknown because of its hosts is repeated, with the same seed. The repeat counts instead.
 6.  A run that the campaign aborted counts for nothing, and is the first that the next session runs.
+7.  Some fast runs with an unconfirmed violation are repeated at the user's settings (`harness.campaign.fast_findings`).
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import time
@@ -38,7 +40,7 @@ from types import FrameType
 
 import msgspec
 
-from onethrone.harness import HarnessError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
@@ -53,11 +55,13 @@ from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
+from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.pool import Pool
+from onethrone.harness.series.runner import with_schedule
 
 POLL_S = 0.1
 STATUS_S = 0.5
@@ -379,9 +383,9 @@ class Controller:
         if job.kind == "hosts":
             here = worker.kind == "hosts" and worker.name == job.worker
             if self._stop_reason:
-                may_start = bool(job.repeats or pending.losses) and self._is_overtime()
+                may_start = bool(job.is_repeat or pending.losses) and self._is_overtime()
             else:
-                may_start = not (here and job.repeats and self.state.in_first_round(worker.name))
+                may_start = not (here and job.is_repeat and self.state.in_first_round(worker.name))
             return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
         if job.kind == "simulate":
             # A batch that has started may hold violations, which count only when it finishes.
@@ -392,7 +396,7 @@ class Controller:
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
-            pending.job.repeats or pending.losses or not (pending.job.is_run or pending.job.shrinks_on_hosts)
+            pending.job.is_repeat or pending.losses or not (pending.job.is_run or pending.job.shrinks_on_hosts)
             for pending in self.state.waiting
         )
 
@@ -430,7 +434,7 @@ class Controller:
         self._save_spec(job, folder)
         launcher = worker.machine or self._launcher
         if job.kind == "hosts":
-            return launcher.run(folder, self._run_plan(job), self._run_lengths_s[job.target])
+            return launcher.run(folder, *self._run_plan(job, folder))
         return launcher.batch(folder)
 
     def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
@@ -447,11 +451,24 @@ class Controller:
         child.allow(deadline_s, step)
         return child
 
-    def _run_plan(self, job: Job) -> Plan:
+    def _run_plan(self, job: Job, folder: Path) -> tuple[Plan, float]:
+        """The plan of a run on hosts, and the length of its schedule.  Raises OSError."""
         plan = self.plan
         hosts = hosts_of(plan, job.worker, job.servers)
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
-        return run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
+        run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
+        return self._at_own_settings(run, job, folder) if job.confirms else (run, self._run_lengths_s[job.target])
+
+    def _at_own_settings(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
+        """The plan and the length of a confirmation, whose schedule goes into `folder`.  Raises OSError."""
+        fast_job = self.state.totals.confirmations.open[job.confirms].job
+        fast = run.with_key(speedup.KEY, self.plan.target(fast_job.target).speedup or 1.0)
+        try:
+            schedule = speedup.stretched(written_schedule.load(self.folder / job.run / "schedule.json"), fast, 1.0)
+        except UsageError as error:
+            raise OSError(errno.EINVAL, error.message) from None
+        schedule.save(file := folder.absolute() / "schedule.json")
+        return with_schedule(run.with_key(speedup.KEY, 1.0), str(file)), schedule.expected_s
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         self.state.on_write_error(error)

@@ -30,7 +30,6 @@ from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.plan import CampaignPlan, Notify
 from onethrone.harness.campaign.remote.messages import BYTES_MAX, File, Files, Kit, unpack
 from onethrone.harness.common import files, toml
-from onethrone.harness.hosts.provision.registry import is_local
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation, uploads
 from onethrone.harness.systems.lease.file import store_file
@@ -43,8 +42,7 @@ _RUN_DEPTH = 3
 
 def lab_plan(plan: CampaignPlan) -> CampaignPlan:
     """The plan with only those ensembles that any machine can make."""
-    ensembles = tuple(name for name in plan.hosts.ensembles if is_local(plans.spec_of(plan, name)))
-    return plans.with_hosts(plan, ensembles=ensembles)
+    return plans.with_hosts(plan, ensembles=tuple(plans.local_ensembles(plan)))
 
 
 def _runs(plan: CampaignPlan) -> Iterator[Plan]:
