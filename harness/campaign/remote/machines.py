@@ -83,9 +83,11 @@ class _Link:
         for name in ("distributed", "distributed.client"):  # we say what is lost, once
             logging.getLogger(name).setLevel(logging.CRITICAL + 1)
         async with asyncio.timeout(LEASE_S):
-            if self._client is None or self._client.status == "closed":
+            if self._client is None or self._client.status != "running":
+                await self._disconnect()
                 options = {"asynchronous": True, "timeout": CLOSE_S, "set_as_default": False}
-                self._client = await Client(self._scheduler, **options)  # type: ignore[no-untyped-call]
+                self._client = Client(self._scheduler, **options)  # type: ignore[no-untyped-call]
+                await self._client
             return list(await self._client.nthreads())
 
     async def start(self, worker: str, session: str) -> Reply:
@@ -112,12 +114,13 @@ class _Link:
         async with asyncio.timeout(deadline_s):
             return bytes((await self._client.run(function, self._campaign, *arguments, workers=[worker]))[worker])
 
-    def close(self) -> None:
-        async def close_client() -> None:
-            if self._client is not None:
-                await self._client.close()
+    async def _disconnect(self) -> None:
+        """Also for a client that never connected: its finalizer would block whichever thread collects it."""
+        if self._client is not None:
+            await self._client.close()
 
-        wait([self.submit(close_client())], CLOSE_S)
+    def close(self) -> None:
+        wait([self.submit(self._disconnect())], CLOSE_S)
 
 
 class RemoteJob:

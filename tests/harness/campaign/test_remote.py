@@ -153,6 +153,7 @@ def test_labs_on_workers_survive_a_killed_worker_a_frozen_one_and_a_killed_contr
         process.send_signal(signal.SIGINT)
         process.wait(120)
     assert_counted_once(campaign, killed, frozen, orphaned)
+    assert "Traceback" not in (cluster.folder / "log").read_text()
 
 
 @pytest.mark.lab
