@@ -91,7 +91,7 @@ def caught_with_a_job(cluster: Cluster, worker: int, file: str, number: signal.S
 def counted_remotely(campaign: Path) -> set[str]:
     counted = set(ids(campaign, "count"))
     last_begun = {entry["id"]: entry for entry in entries(campaign, "begin")}
-    return {name for name in counted if "on" in last_begun[name]}
+    return {name for name in counted if "on" in last_begun.get(name, ())}
 
 
 def is_clean(cluster: Cluster, worker: str = "*") -> bool:
