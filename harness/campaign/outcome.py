@@ -1,8 +1,8 @@
 """The outcome of a job: one run on hosts, or the sum of a batch of simulated runs.
 
 Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harness.campaign.fast_findings`) or
-`aborted`. A run is *aborted* when the campaign itself
-stopped it, because the controller was killed or interrupted. It adds nothing to any sum but that of the disk space.
+`aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
+It adds nothing to any sum but that of the disk space.
 If it had broken a promise by then, it is invalid, and counts like any other run.
 A run that hung, or in which the harness failed, is unknown and listed in `harness`.
 
@@ -166,7 +166,6 @@ class Tally(msgspec.Struct, omit_defaults=True):
     valid: RunsOfJob = 0
     invalid: RunsOfJob = 0
     unknown: RunsOfJob = 0
-    unconfirmed: RunsOfJob = 0
     aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     seconds: Measure = 0.0
     """Total length of the runs; simulated time in the simulator."""
@@ -181,6 +180,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Of the runs without a planted bug."""
     limited: Limited = Limited()
     damaged: Damaged = Damaged()
+    unconfirmed: RunsOfJob = 0
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
     known_limits: dict[str, RunsOfJob] = {}
