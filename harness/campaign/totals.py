@@ -17,6 +17,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
+from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -148,7 +149,7 @@ Status = Literal["shrunk", "not-smaller", "not-reproduced", "out-of-time", "cove
 
 
 class FollowUp(msgspec.Struct):
-    """The result of a replay or a shrink.  The fields from `status` on are for a shrink on hosts."""
+    """The result of a replay or a shrink.  The fields from `status` to `bytes` are for a shrink on hosts."""
 
     ok: bool
     message: str = msgspec.field(default="", name="words")
@@ -180,6 +181,11 @@ class FollowUp(msgspec.Struct):
     took_s: Measure = 0.0
     bytes: Amount = 0
     """These four are sums over all attempts."""
+    cases: list[Case] = []
+    """The smallest case of each broken promise, the worst promise first.  Their paths start at the campaign.
+
+    A simulated shrink has one.  Earlier versions recorded none.
+    """
 
 
 class _EntryFields(msgspec.Struct):

@@ -12,6 +12,28 @@ from onethrone.harness.common import files
 FILE = "search.json"
 
 
+class Case(msgspec.Struct, frozen=True):
+    """The smallest known schedule that breaks one promise.  Its paths start at the folder whose file lists it."""
+
+    promise: str
+    damage: str = ""
+    """How `run` broke the promise, as a sentence."""
+    explanation: list[str] = []
+    """The story of that violation in `run`: first its cause, and then what happened, a sentence for each step."""
+    faults: list[str] = []
+    """A short description of each fault."""
+    servers: int = 0
+    runs: int = 0
+    failures: int = 0
+    """The runs of this schedule that could tell, and those of them that broke the promise."""
+    folder: str = ""
+    """It has the schedule and the plan."""
+    run: str = ""
+    """The folder of a run that failed."""
+    test: str = ""
+    """The pytest file; empty if it could not be written."""
+
+
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
     """The result of the search so far."""
 
