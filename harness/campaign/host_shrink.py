@@ -131,6 +131,7 @@ def result_of(
         folder=str(relative) if search.failing else "",
         run=str(relative / search.failing) if search.failing else "",
         complete=search.whole,
+        cases=[case.below(relative) for case in search.cases],
         **{name: getattr(search, name) for name in _COPIED},
     )
 

@@ -21,6 +21,7 @@ from onethrone.harness.cli.options import (
     SAFETY,
     RunPath,
     flags,
+    jobs_option,
 )
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.progress import Progress
@@ -62,6 +63,7 @@ RUNS, RUNS_MAX = 3, 1000
     "as KEY=VALUE lines. Default: the system fetches its releases.",
 )
 @click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release. Default: 3.")
+@jobs_option("Make up to N runs of a release side by side. Default: as many as this machine carries.")
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
@@ -75,6 +77,7 @@ def bisect(
     versions: str | None,
     install: str | None,
     runs: int | None,
+    jobs: int | None,
     promise: str | None,
     options: Options,
     resume: bool,
@@ -84,7 +87,7 @@ def bisect(
 ) -> int:
     """Run the schedule of a failed run with several releases, to find the one that fixed or introduced the bug.
 
-    RUN is a run's folder, or a schedule with --system, --hosts and --promise.
+    RUN is a run's folder, a campaign's failure such as g1, or a schedule with --system, --hosts and --promise.
 
     \b
       onethrone bisect results/latest --versions 0.3.11..0.3.17
@@ -107,7 +110,7 @@ def bisect(
         bisection.runs_per_release = runs or RUNS
         plan = within_limits(with_consent(plan, options), options)
         run_folder = _create_folder(plan, bisection, results)
-    _search(run_folder, plan, bisection, quiet, options)
+    _search(run_folder, plan, bisection, jobs, quiet, options)
     return _print(run_folder, bisection, as_json)
 
 
@@ -124,13 +127,15 @@ def _load(path: Path, options: Options) -> tuple[Plan, Bisection]:
     return plan, bisection
 
 
-def _search(run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, quiet: bool, options: Options) -> None:
+def _search(
+    run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, jobs: int | None, quiet: bool, options: Options
+) -> None:
     """Try releases until there is an answer."""
     from onethrone.harness.experiments.bisect.runner import BisectRunner
     from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
-    with resumable(run_folder, NAME, "bisection", progress, trust_of(options)) as series:
+    with resumable(run_folder, NAME, "bisection", progress, trust_of(options), jobs) as series:
         BisectRunner(series, plan, bisection, progress).run()
 
 

@@ -18,6 +18,7 @@ from onethrone.harness.cli.options import (
     SAFETY,
     Duration,
     flags,
+    jobs_option,
     with_system,
 )
 from onethrone.harness.common import exit_codes
@@ -80,6 +81,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     help="Also find how long a pause or a round trip, how much loss, and how slow a sync or a store each system takes "
     "before its leader changes, and before writes stop. Spend at most this long on each system.",
 )
+@jobs_option("Measure up to N systems side by side, which may lengthen their times. Default: 1.")
 @flags(
     "ssh_config",
     "ssh",
@@ -102,6 +104,7 @@ def failover(
     faults: str | None,
     rounds: int | None,
     budget_s: float | None,
+    jobs: int | None,
     baseline: Path | None,
     resume: bool,
     results: Path,
@@ -153,7 +156,7 @@ def failover(
     run_folder = folders.reopen(path) if resume else folders.create(results.resolve(), NAME)
     plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
-    with resumable(run_folder, NAME, "measurement", progress, trust_of(options)) as series:
+    with resumable(run_folder, NAME, "measurement", progress, trust_of(options), jobs or 1) as series:
         result = Measurement(series, plan, progress, before).run()
     if as_json:
         click.echo(

@@ -19,7 +19,8 @@ from onethrone.harness import Option, UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.durations import duration_s
 from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
-from onethrone.harness.results.folder import refuse_campaign
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.folder import is_campaign, names_failure
 
 NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
@@ -28,6 +29,11 @@ JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as
 QUIET = click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 
 Command = Callable[..., Any]
+
+
+def jobs_option(text: str) -> Callable[[Command], Command]:
+    """`--jobs N`, with this help."""
+    return click.option("--jobs", metavar="N", type=click.IntRange(1, 1024), help=text)
 
 
 class FiniteRange(click.FloatRange):
@@ -52,21 +58,29 @@ class NamedPath(click.Path):
 class RunPath(NamedPath):
     """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
 
-    A campaign's folder is refused, unless the command takes those too (`or_campaign`).  So are imported logs, if
-    the command repeats a run's faults (`needs_faults`).
+    A campaign's failure stands for one of its runs (`harness.campaign.failure_names`), and so does a campaign's
+    folder, unless the command takes those (`or_campaign`).  The folder of a search on hosts stands for a failing run,
+    unless the command needs only its schedule (`or_search`).  Imported logs are refused if the command repeats a run's
+    faults (`needs_faults`).
     """
 
-    def __init__(self, *, or_campaign: bool = False, needs_faults: bool = False) -> None:
+    def __init__(self, *, or_campaign: bool = False, or_search: bool = False, needs_faults: bool = False) -> None:
         super().__init__(path_type=Path)
         self._or_campaign = or_campaign
+        self._or_search = or_search
         self._needs_faults = needs_faults
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
-        if not (self._or_campaign or (ctx and ctx.resilient_parsing)):
-            refuse_campaign(path)
         if ctx and ctx.resilient_parsing:
             return path
+        if names_failure(path) or (is_campaign(path) and not self._or_campaign):
+            from onethrone.harness.campaign import failure_names
+
+            name, path = path, failure_names.run_of(path, (ctx and ctx.params.get("results")) or Path("results"))
+            click.echo(f"onethrone: {name} stands for {path}", err=True)
+        elif not self._or_search:
+            path = shrink_file.failing_run(path) or path
         if path.suffix == files.PACK_SUFFIX and path.is_file():
             path = _unpacked(path)
         if self._needs_faults and os.path.isdir(path):
@@ -83,6 +97,9 @@ def _unpacked(pack: Path) -> Path:
     folder = packed_run.unpack(pack)
     if not existed:
         click.echo(f"onethrone: unpacked into {folder}", err=True)
+        for test in sorted([*folder.glob("test_*.py"), *folder.glob(f"{shrink_file.TEST}/test_*.py")]):
+            notice = "is the sender's code. Onethrone never runs it; read all Python files there before you do"
+            click.echo(f"onethrone: {test} {notice}", err=True)
     return folder
 
 
@@ -142,10 +159,10 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
 _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "system": {"shell_complete": complete_system},
     "store": {"shell_complete": _complete_store},
-    "schedule": {"type": RunPath()},
+    "schedule": {"type": RunPath(or_search=True)},
     "plan": {"type": NamedPath(path_type=Path)},
     "ssh_config": {"type": NamedPath(resolve_path=True, path_type=Path)},
-    "results": {"type": NamedPath(path_type=Path), "default": Path("results")},
+    "results": {"type": NamedPath(path_type=Path), "default": Path("results"), "is_eager": True},
     "trust": {"allow_from_autoenv": False},
 }
 """By keyword, what click needs beyond an option's declaration."""

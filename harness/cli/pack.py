@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from onethrone.harness.cli.options import RunPath
+from onethrone.harness.cli.options import RunPath, flag
 from onethrone.harness.results import packed_run
 from onethrone.harness.runs import programs
 
@@ -16,14 +16,17 @@ from onethrone.harness.runs import programs
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The file to write. Default: TIME-NAME.zip in the working directory.",
+    help="The file to write. Default: SYSTEM-RELEASE-VIOLATION.zip here, with a number if it exists.",
 )
-def pack(run: Path, out: Path | None) -> None:
+@flag("results", help="The folder in which to look for the latest campaign.")
+def pack(run: Path, out: Path | None, results: Path) -> None:
     """Pack a run into one file, and print its path.
 
     \b
       onethrone pack results/latest
-      onethrone check 20261221T073620Z-zookeeper.zip
+      onethrone pack g1           a failure of the latest campaign
+      onethrone pack small        the case that `shrink` found, with its test
+      onethrone check pysyncobj-0.3.14-two-leaders.zip
 
     Every command that takes a run also takes this file, and unpacks it next to itself.
     """

@@ -20,7 +20,7 @@ import click
 import msgspec
 
 from onethrone.checker import catalog, synonyms
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import (
     JSON,
@@ -30,9 +30,11 @@ from onethrone.harness.cli.options import (
     Duration,
     RunPath,
     flags,
+    jobs_option,
 )
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
@@ -94,7 +96,7 @@ class _Options:
 @click.option("--bug", metavar="NAME|none", help="The planted bug. Default: the run's.")
 @click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Search for at most this long.")
 @click.option("--runs", "runs_max", type=click.IntRange(1, 10**6), default=2000, help="Maximum number of runs.")
-@click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes. Default: one per core.")
+@jobs_option("Make up to N runs side by side. Default: one per core; on hosts, as many as this machine carries.")
 @click.option(
     "--tries", type=click.IntRange(1, 100), default=2, help="On hosts: run each schedule up to this many times."
 )
@@ -117,8 +119,8 @@ class _Options:
 def shrink_command(options: Options, **values: Any) -> int:
     """Find the smallest schedule that still breaks the promise that a run broke.
 
-    RUN is a run's folder, simulated or from hosts, or a schedule.  Ctrl-C stops the search and saves the
-    best case so far.
+    RUN is a run's folder, simulated or from hosts, a campaign's failure, or a schedule.  Ctrl-C stops the search
+    and saves the best case so far.
 
     The search uses the simulator for our own server. For other systems it reruns the schedule on hosts, with
     fewer faults each time. To resume such a search, give the same --out.
@@ -126,12 +128,12 @@ def shrink_command(options: Options, **values: Any) -> int:
     \b
       onethrone shrink results/latest
       onethrone shrink results/latest --budget 2h --out small
+      onethrone shrink g1                    a failure of the latest campaign
     """
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced
 
-    promises = [*catalog.promises(), *custom_promises(values["run"])]
-    values["promise"] = synonyms.resolve(values["promise"].replace("_", "-"), promises)
+    values["promise"] = values["promise"] and _known_promise(values["promise"].replace("_", "-"), values["run"])
     given = _Options(of_run=options, **values)
     plan = _check_run(given)
     run_folder = None if given.out else folders.create(given.results, NAME)
@@ -145,6 +147,26 @@ def shrink_command(options: Options, **values: Any) -> int:
     finally:
         if run_folder:
             _link_or_discard(run_folder)
+
+
+def _known_promise(name: str, run: Path) -> str:
+    """The promise that a user means, perhaps by the word of the run's report.  Raises UsageError."""
+    from onethrone.harness.plan import custom
+    from onethrone.harness.plan.file import read
+    from onethrone.harness.report.violations import in_own_words
+    from onethrone.harness.results import verdict_file
+
+    folder = run if run.is_dir() else run.parent
+    planned = read(folder / "plan.toml").promises if (folder / "plan.toml").is_file() else None
+    known = [*catalog.promises(), *custom_promises(run), *map(custom.name_of, planned or ())]
+    name = synonyms.resolve(name, known)
+    if name in known or name in catalog.RENAMED:
+        return name
+    verdict = verdict_file.read(folder / "results.json")
+    if meant := [promise for promise in known if verdict and in_own_words(promise, verdict.words) == name]:
+        return meant[0]
+    remedy = f"This run broke {join_with_and(verdict.broken)}." if verdict and verdict.broken else ""
+    raise UsageError(f"there is no promise {name!r}{did_you_mean(name, known)}", where="--promise", remedy=remedy)
 
 
 def _check_run(options: _Options) -> Plan | None:
@@ -272,7 +294,6 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
-    from onethrone.harness.experiments import pytest_file
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
     from onethrone.harness.plan import written_schedule
     from onethrone.harness.plan.schema import host_names
@@ -281,13 +302,14 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed)
     promises, suspects = _what_broke(options, schedule)
-    effort = Effort(options.tries, options.failures, options.budget, options.runs_max)
+    effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(
             plan, schedule, promises, suspects, folder, effort, progress, Trust("trust" in options.of_run)
         )
-    test = next(map(str, (folder / pytest_file.FOLDER).glob("test_*.py")), None)
+    cases = {case.promise: case.below(folder) for case in shrunk.cases}
+    test = cases.pop(shrunk.promise).test or None
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
         click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
@@ -301,6 +323,10 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         if test:
             click.echo(f"test:  {test}")
         click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
+        click.echo(f"send:  onethrone pack {shlex.quote(str(folder))}")
+        for case in cases.values():
+            rate = f"{case.failures} of {plural(case.runs, 'run')}"
+            click.echo(f"also:  {case.promise} breaks with {plural(len(case.faults), 'fault')}, in {rate}: {case.folder}")
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 
@@ -317,6 +343,8 @@ def _what_broke(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[
     if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
         with contextlib.suppress(HistoryError, InvalidValue):
             verdict = recheck(run)
+            if named and verdict.broken and named[0] not in verdict.broken:
+                raise UsageError(f"{run}: this run did not break {named[0]}; it broke: {', '.join(verdict.broken)}")
             if promises := named or tuple(dict.fromkeys(violation.promise for violation in verdict.worst_first)):
                 return promises, find_suspects(run, verdict, schedule, promises[0])
     promises = named or broken_promises(run / "results.json") or ()

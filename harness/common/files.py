@@ -61,6 +61,16 @@ def open_below(folder: Path, name: str) -> IO[bytes]:
     return open_file(folder / name, buffering=-1)
 
 
+def below(folder: Path, name: str) -> Path | None:
+    """The folder of this name, which may come from anybody; None if it is not there, or leads out of `folder`."""
+    try:
+        path = (folder / name).resolve()
+        inside = not Path(name).is_absolute() and path.is_relative_to(folder.resolve()) and path.is_dir()
+    except (OSError, RuntimeError, ValueError):
+        return None
+    return folder / name if name and inside else None
+
+
 def walk(folder: Path) -> Iterator[Path]:
     """Everything below a folder, at any depth, without following links.  Raises OSError."""
     pending = [folder]

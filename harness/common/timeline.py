@@ -60,6 +60,8 @@ from onethrone.harness.common.leaders import LeaderEvent, Leaders, Leadership, L
 from onethrone.harness.common.lease_leaderships import LeaseLeadership, LeaseLeaderships
 from onethrone.harness.common.transitions import Transition, transition_of, typed
 
+STARTING_OPS = 1000
+"""Maximum number of ops in which to look for the versions that servers log when they start."""
 VERSIONS_MAX = 4
 NOTES_MAX = 1000
 _CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {

@@ -34,13 +34,12 @@ from onethrone.harness.plan import trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import version
-from onethrone.harness.results.shrink_file import ShrunkOnHosts
+from onethrone.harness.results.shrink_file import TEST, Case
 from onethrone.harness.runs.dry_run import describe_fault
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.lease import file as system_file
 from onethrone.nemesis.schedule import Schedule
 
-FOLDER = "test"
 MISS_MAX = 0.05
 """The accepted probability that the test passes on a bad release."""
 RUNS_MAX = 60
@@ -123,14 +122,14 @@ def _risk(failures: int, runs: int, passes: int) -> float:
     return round(miss_probability(failures - 1, runs - 1, passes), 9)
 
 
-def write(plan: Plan, schedule: Schedule, shrunk: ShrunkOnHosts, story: str, out: Path) -> Path:
-    """Replace the folder of the test in a search's folder `out`, and return the test's file.  Raises OSError."""
-    folder = out / FOLDER
+def write(plan: Plan, schedule: Schedule, case: Case, story: str, out: Path) -> Path:
+    """Replace the folder of the test in a case's folder `out`, and return the test's file.  Raises OSError."""
+    folder = out / TEST
     if folder.exists():
         shutil.rmtree(folder)
     folder.mkdir()
     name = Path(plan.system).stem if notation.is_file(plan.system) else plan.system
-    file = folder / f"test_{_identifier(name)}_{_identifier(shrunk.promise)}.py"
+    file = folder / f"test_{_identifier(name)}_{_identifier(case.promise)}.py"
     release, settings = _release_and_settings(plan)
     keywords = list(_keywords(plan))
     if rest := _rest_of_plan(plan):
@@ -139,9 +138,9 @@ def write(plan: Plan, schedule: Schedule, shrunk: ShrunkOnHosts, story: str, out
     is_file = notation.is_file(plan.system)
     if is_file:
         system_file.copy(Path(plan.system), folder / Path(plan.system).name, msgspec.structs.asdict(_settings(plan)))
-    runs = runs_needed(shrunk.case_failures, shrunk.case_runs)
+    runs = runs_needed(case.failures, case.runs)
     text = _TEMPLATE.format(
-        title=_prose(f"{name} {release} breaks {shrunk.promise}.".replace("  ", " ")),
+        title=_prose(f"{name} {release} breaks {case.promise}.".replace("  ", " ")),
         story=_prose(story),
         version=version.number(),
         file=file.name,
@@ -150,13 +149,13 @@ def write(plan: Plan, schedule: Schedule, shrunk: ShrunkOnHosts, story: str, out
         here="HERE = Path(__file__).parent\n" if is_file or rest else "",
         system=_system(plan, release),
         settings=_literal(settings),
-        promise=_literal(shrunk.promise),
-        arithmetic=_comment(_arithmetic(shrunk.case_failures, shrunk.case_runs, runs)),
+        promise=_literal(case.promise),
+        arithmetic=_comment(_arithmetic(case.failures, case.runs, runs)),
         runs=runs,
         unknown_max=max(2, runs // 2),
         schedule=textwrap.indent("\n".join(_schedule(schedule, plan)), "    "),
         keywords=textwrap.indent("\n".join(keywords), "    "),
-        name=_identifier(shrunk.promise),
+        name=_identifier(case.promise),
     )
     file.write_text(text, encoding="utf-8")
     return file

@@ -3,51 +3,54 @@
 The search is the simulator's (`harness.shrink.search`), but it tries each case in real runs. A run takes minutes, and
 does not fail every time. So:
 
-1.  A case fails if `failures` of `tries` runs break the promise. An unknown verdict is not a failure.
-2.  The schedule is first run again, up to the violation. Then come the suspects (`harness.experiments.suspects`).
-3.  The search makes a quick pass, in which each case has no idle time and no second try, and then a thorough one.
-    Faults are removed or simplified. Times are not shortened one by one, which would take hundreds of runs.
-4.  Of several broken promises, the search aims at the worst one that breaks again. If its smallest case keeps more
-    than half of the faults, and a case with at most half broke a lesser promise, that case is the result.
-5.  The runs are a `Series`. A search that resumes in the same folder repeats none, except one that was interrupted.
-6.  With a lease, a case must show the same code of violation, and faults are only removed. Every bug of a candidate
+1.  A case fails if `failures` of `tries` runs break the promise. An unknown verdict is not a failure. A starved run
+    that did not break it is no try at all, and is repeated.
+2.  The suspects come first (`harness.experiments.suspects`), and the whole schedule only if none of them fails.
+    A case without faults is tried only if the violation came before any fault.
+3.  The search aims at the worst promise that breaks again. But it keeps the smallest case of every promise that any
+    run broke, and *confirms* each: it runs it `CONFIRMATIONS` times, for a rate. It saves time for that in the end.
+4.  The steps that gain most come first, and each ends with confirming. A quick step, with no idle time and no second
+    try, removes faults, holds and servers. Then come the same for the other promises, a thorough removal of faults,
+    and simpler faults. Times are not shortened one by one, which would take hundreds of runs.
+5.  Of two cases with as many faults, the one that fails more often is better, and only then the simpler one.
+6.  The worst promise's case is the result, unless it keeps more than half of the faults and a lesser one's does not.
+7.  The runs are a `Series`. Spare labs take further tries, and then the next candidates. A search that resumes in the
+    same folder repeats no run, except those that were interrupted.
+8.  With a lease, a case must show the same code of violation, and faults are only removed. Every bug of a candidate
     ends in an overlap, so a fault of another kind may well show another bug: refusals find one, and silence the next.
-    The suspects come first, since such bugs show nearly every time, and the whole schedule takes many leases.
 
-    schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
-    search.json                  the result so far (`harness.results.shrink_file`)
-    tried.jsonl     runs/        the series (`harness.series.runner`)
-    test/                        the smallest case as a pytest file (`harness.experiments.pytest_file`)
-    failing                      a link to a failing run of the smallest case
+    schedule.json   plan.toml   test/   failing    the result's case (`harness.experiments.case_folder`)
+    cases/<promise>/                               the same for each other promise
+    search.json                                    the result so far (`harness.results.shrink_file`)
+    tried.jsonl     runs/                          the series (`harness.series.runner`)
 """
 
 from __future__ import annotations
 
-import contextlib
+import math
+import re
+import shutil
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker import catalog
-from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress, working
-from onethrone.harness.experiments import pytest_file
+from onethrone.harness.experiments import case_folder
 from onethrone.harness.experiments.suspects import Suspects, condensed
-from onethrone.harness.plan.file import save
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.hosts import host_spec, on_hosts
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
-from onethrone.harness.report.next_steps import story_of
 from onethrone.harness.results import shrink_file
-from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.results.shrink_file import ShrunkOnHosts
+from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
 from onethrone.harness.runs.run_schedule import over_limits
 from onethrone.harness.series.record import RunRecord
-from onethrone.harness.series.runner import JOURNAL, Series, program_of, with_schedule
+from onethrone.harness.series.runner import JOURNAL, Request, Series, program_of
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, size
@@ -55,9 +58,9 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
-PLAN, SCHEDULE, FAILING = "plan.toml", "schedule.json", "failing"
-CONFIRMATIONS = 3
-"""Number of runs that the smallest case gets in the end, to show how reliably it fails."""
+CASES = "cases"
+STARVED_MAX = 3
+"""Maximum number of starved runs of one schedule.  Then the search passes it over, and does not count as finished."""
 
 
 class Effort(NamedTuple):
@@ -69,6 +72,8 @@ class Effort(NamedTuple):
     budget_s: float = 600.0
     runs_max: int = 2000
     """No run starts after this many seconds, or this many runs."""
+    jobs: int | None = 1
+    """Maximum number of runs side by side; None: as many as the machine carries."""
 
 
 class HostSearch:
@@ -93,8 +98,16 @@ class HostSearch:
         cut = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*cut, schedule]
         self._guesses = [self._reduced(guess) for guess in suspects.guesses]
+        self._needs_faults = bool(schedule.faults) and suspects.before != frozenset()
         self._series, self._program = series, program_of(plan)
         self._runs_max = len(self._runs) + effort.runs_max
+        self._schedules: dict[str, Schedule] = {}
+        self._starved: Counter[str] = Counter()
+        """By a schedule's JSON: the schedule, and its starved runs in this search."""
+        self._round_s = 0.0
+        """How long the latest run took."""
+        self._at_once = 1
+        """The most runs that went side by side."""
         if any(record.program not in ("", self._program) for record in series.records):
             raise UsageError(
                 "its runs tested another system, or other settings",
@@ -102,140 +115,278 @@ class HostSearch:
                 remedy="Choose another folder.",
             )
 
-    def run(self) -> None:
-        """Search until nothing smaller fails, or nothing fails at all.  Raises BudgetSpent and HarnessError."""
-        worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
-        if not self._lease:
-            self._fails(self._reruns[0], worst, quick)
-        for guess in self._guesses:
-            if self._fails(guess, worst, quick):
-                break
-        for rerun in self._reruns:
-            if not self._smallest(worst):
-                self._fails(rerun, worst, thorough)
-        promise = next((promise for promise in self._promises if self._smallest(promise)), "")
-        if not promise:
-            return
-        self._shrink(promise, lambda schedule: self._fails(condensed(schedule, self._lease), promise, quick))
-        self._shrink(promise, lambda schedule: self._fails(schedule, promise, thorough))
-        reported, smallest = self._best()
-        while smallest and len(self._results(smallest, reported)) < CONFIRMATIONS:
-            self._run(smallest, reported)
+    def run(self) -> bool:
+        """Search until nothing smaller fails, or nothing fails at all.  False if it cannot tell.  Raises HarnessError."""
+        try:
+            self._search()
+        except BudgetSpent:
+            self._confirm()
+            while self._advance((), self._promises[0]):
+                self._confirm()
+            return False
+        self._series.stop()  # what spare labs began is not needed any more
+        return max(self._starved.values(), default=0) < STARVED_MAX and not self._unconfirmed()
 
-    def _shrink(self, promise: str, fails: Callable[[Schedule], bool]) -> None:
+    def _search(self) -> None:
+        """See rule 4."""
+        worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
+        for schedules, tries in ((self._guesses if self._needs_faults else [], quick), (self._reruns, thorough)):
+            for number in range(len(schedules)):
+                if not self._smallest(worst):
+                    self._fails(schedules[number:], worst, tries)
+        aim = next((promise for promise in self._promises if self._smallest(promise)), "")
+        if not aim:
+            self._confirm()
+            return
+        for promise in dict.fromkeys([aim, *self._broken()]):
+            holds = [] if catalog.is_liveness(promise) else [passes.no_holds]
+            others = [] if self._lease else [*holds, passes.fewer_servers]
+            self._shrink(promise, [passes.fewer_faults, *others], quick, always_condensed=True)
+        self._shrink(aim, [passes.fewer_faults], thorough)
+        if not self._lease:
+            self._shrink(aim, [passes.simpler_faults, passes.plainer_params], quick)
+
+    def _shrink(
+        self, promise: str, steps: Sequence[passes.Pass], tries: int, *, always_condensed: bool = False
+    ) -> None:
+        """Apply these passes to the promise's smallest case, and confirm the result.  Raises BudgetSpent."""
         smallest = self._smallest(promise)
         assert smallest is not None
-        # Hosts have no seeds, so 0 stands for a failure.
-        search = Search(_case(smallest), lambda case: (0,) * fails(case.schedule), servers_min=smallest.servers)
-        search.run(passes.removal_only() if self._lease else passes.choose(slow=True))
+        queue: list[Case] = []
+        condenses = always_condensed or condensed(smallest, self._lease) == smallest
+
+        def prefetch(cases: Sequence[Case]) -> None:
+            queue[:] = cases
+
+        def fails(case: Case) -> tuple[int, ...]:
+            schedules = [each.schedule for each in queue[queue.index(case) :]]
+            schedules = [condensed(each, self._lease) for each in schedules] if condenses else schedules
+            return (0,) * self._fails(schedules, promise, tries)  # hosts have no seeds, so 0 stands for a failure
+
+        search = Search(_case(smallest), fails, prefetch=prefetch)
+        search.run(steps)
         if not search.complete:
             raise BudgetSpent
+        self._confirm()
 
     def _reduced(self, ids: Collection[str]) -> Schedule:
         return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids), self._lease)
 
     # ---- runs --------------------------------------------------------------------------------------------------------
 
-    def _fails(self, schedule: Schedule, promise: str, tries: int) -> bool:
-        """Run a schedule until that is decided, unless earlier runs have decided it."""
-        if over_limits(self._plan, schedule):
-            return False  # a simpler fault may hit more servers
-        if self._lease and not schedule.faults:  # few bugs need no fault, and each try takes leases
-            schedule, tries = condensed(schedule, self._lease), self._effort.failures
-        while (missing := self._effort.failures - sum(results := self._results(schedule, promise))) > 0:
-            if len(results) + missing > tries:
-                return False
-            self._run(schedule, promise)
+    def _fails(self, schedules: Sequence[Schedule], promise: str, tries: int) -> bool:
+        """Run the first schedule until that is decided.  Spare labs take the others.  Raises BudgetSpent."""
+
+        def wanted() -> Iterator[Schedule]:
+            for schedule in schedules:
+                if self._has_failed(schedule, promise):
+                    return
+                while self._is_open(schedule, promise, tries) and self._begun(schedule, promise) < tries:
+                    if not self._may_explore():
+                        return
+                    yield schedule
+
+        while self._is_open(schedules[0], promise, tries):
+            if not self._may_explore() or not self._advance(wanted(), promise):
+                raise BudgetSpent
+        return self._has_failed(schedules[0], promise)
+
+    def _confirm(self) -> None:
+        """Run the smallest cases until each has a rate, or the budget is spent."""
+
+        def wanted() -> Iterator[Schedule]:
+            for promise, schedule in self._unconfirmed():
+                while self._begun(schedule, promise) < CONFIRMATIONS and min(self._left()) > 0:
+                    yield schedule
+
+        while (cases := self._unconfirmed()) and self._advance(wanted(), cases[0][0]):
+            pass
+
+    def _advance(self, schedules: Iterable[Schedule], promise: str) -> bool:
+        """Start these schedules as labs allow, and save the result when a run ends.  False if there is no run."""
+
+        def requests() -> Iterator[Request]:
+            for schedule in schedules:
+                self._at_once = max(self._at_once, len(self._series.running) + 1)
+                work.limit(max(0.0, self._left()[0]) + schedule.expected_s)  # the last run may begin just in time
+                yield Request(self._plan_for(schedule), schedule)
+
+        with working(f"run {len(self._runs) + 1}", at_most_s=max(0.0, self._left()[0]) + self._round_s) as work:
+            ended = self._series.advance(requests())
+        if ended is None:
+            return False
+        record, self._round_s = ended.result(), ended.took_s
+        self._starved[record.schedule] += record.starved
+        self.save()
+        self._log(self._describe(record, promise))
         return True
+
+    def _describe(self, record: RunRecord, promise: str) -> str:
+        schedule, broken = self._schedule_of(record), broken_alike(record, self._codes)
+        messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
+        if promise not in broken:
+            messages["broken"] = f"{promise} is broken, but in another way"
+        if record.starved:
+            messages["unknown"] = "its hosts were starved, so it is no try"
+        servers = f" on {schedule.servers} servers" if schedule.servers != self._original.servers else ""
+        others = join_with_and([name for name in broken if name != promise])
+        label = f"run {len(self._runs)}, {plural(len(schedule.faults), 'fault')}{servers}"
+        return f"{label}: {messages[record.outcome(promise)]}" + (f"; it broke {others}" if others else "")
+
+    def _plan_for(self, schedule: Schedule) -> Plan:
+        """The plan, with fewer hosts if the schedule has fewer servers than the original."""
+        if schedule.servers >= self._original.servers:
+            return self._plan
+        return self._plan.replace(hosts=on_hosts(self._plan.hosts, host_spec(self._plan.hosts).first(schedule.servers)))
+
+    def _is_allowed(self, schedule: Schedule) -> bool:
+        if self._needs_faults and not schedule.faults:
+            return False
+        if schedule.servers < self._original.servers:
+            hosts = host_spec(self._plan.hosts)
+            if not hosts.provisioned or len(hosts.names) != self._original.servers or schedule.servers % 2 == 0:
+                return False
+            try:
+                checks.check(self._plan_for(schedule), "")
+            except UsageError:  # it names one of the other hosts, or its system needs them
+                return False
+        return not over_limits(self._plan_for(schedule), schedule)  # a simpler fault may hit more servers
+
+    # ---- the budget --------------------------------------------------------------------------------------------------
+
+    def _left(self) -> tuple[float, int]:
+        """The seconds in which runs may still start, and their number."""
+        left_s = self._started + self._effort.budget_s - time.monotonic()
+        return left_s, self._runs_max - len(self._runs) - len(self._series.running)
+
+    def _may_explore(self) -> bool:
+        """Whether there is more left than confirming needs: the cases so far, and one that the next run may find.
+
+        Confirming never gets more than half of the budget, since the only case may be as large as the original.
+        """
+        missing = {case.to_json(): CONFIRMATIONS - self._begun(case, promise) for promise, case in self._unconfirmed()}
+        runs = sum(missing.values()) + (CONFIRMATIONS - 1) * bool(self._broken())
+        left_s, left_runs = self._left()
+        needed_s = math.ceil(runs / self._at_once) * self._round_s
+        return left_s > min(needed_s, self._effort.budget_s / 2) and left_runs > min(runs, self._effort.runs_max // 2)
+
+    # ---- what the runs show ------------------------------------------------------------------------------------------
 
     @property
     def _runs(self) -> list[RunRecord]:
         """The runs that count: those whose schedule is known, and that ran to their end."""
         return [run for run in self._series.records if run.program and not (run.interrupted or run.repair)]
 
+    def _schedule_of(self, run: RunRecord) -> Schedule:
+        if run.schedule not in self._schedules:
+            self._schedules[run.schedule] = _parsed(run.schedule, self._folder)
+        return self._schedules[run.schedule]
+
     def _failing(self, promise: str) -> list[RunRecord]:
         return [run for run in self._runs if promise in broken_alike(run, self._codes)]
 
     def _results(self, schedule: Schedule, promise: str) -> list[bool]:
-        """For each run of the schedule, whether it broke the promise."""
+        """For each try of the schedule, whether it broke the promise."""
         text = schedule.to_json()
-        return [promise in broken_alike(run, self._codes) for run in self._runs if run.schedule == text]
+        runs = [(promise in broken_alike(run, self._codes), run) for run in self._runs if run.schedule == text]
+        return [broke for broke, run in runs if broke or not run.starved]
 
-    def _run(self, schedule: Schedule, promise: str) -> None:
-        left_s = self._started + self._effort.budget_s - time.monotonic()
-        if left_s < 0 or len(self._runs) >= self._runs_max:
-            raise BudgetSpent
-        label = f"run {len(self._runs) + 1}, {plural(len(schedule.faults), 'fault')}"
-        with working(label, at_most_s=left_s + schedule.expected_s):  # the last run may begin just in time
-            record = self._series.run(self._plan, schedule)
-        self.save()
-        broken = broken_alike(record, self._codes)
-        messages = {"broken": f"{promise} is broken", "held": f"{promise} holds", "unknown": "unknown"}
-        if promise not in broken:
-            messages["broken"] = f"{promise} is broken, but in another way"
-        others = join_with_and([name for name in broken if name != promise])
-        self._log(f"{label}: {messages[record.outcome(promise)]}" + (f"; it broke {others}" if others else ""))
+    def _begun(self, schedule: Schedule, promise: str) -> int:
+        """The number of its tries, with those in progress."""
+        return len(self._results(schedule, promise)) + sum(run.schedule == schedule for run in self._series.running)
+
+    def _has_failed(self, schedule: Schedule, promise: str) -> bool:
+        return sum(self._results(schedule, promise)) >= self._effort.failures
+
+    def _is_open(self, schedule: Schedule, promise: str, tries: int) -> bool:
+        """Whether the schedule has not failed, and still can within its tries."""
+        results = self._results(schedule, promise)
+        missing = self._effort.failures - sum(results)
+        has_tries = 0 < missing <= tries - len(results) and self._starved[schedule.to_json()] < STARVED_MAX
+        return has_tries and self._is_allowed(schedule)
+
+    def _smallest(self, promise: str, *, confirmed_first: bool = False) -> Schedule | None:
+        """The best schedule that has broken the promise often enough, of those that stem from the original.
+
+        The runs that one lacks for its confirmation count as failures.  So it gets them until it has lost (rule 5).
+        """
+
+        def order(schedule: Schedule) -> tuple[object, ...]:
+            results = self._results(schedule, promise)
+            is_unconfirmed = confirmed_first and len(results) < CONFIRMATIONS
+            passing = results.count(False) / max(len(results), CONFIRMATIONS)
+            has_idle_time = condensed(schedule, self._lease) != schedule
+            return len(schedule.faults), is_unconfirmed, passing, schedule.servers, has_idle_time, size(_case(schedule))
+
+        failing = {run.schedule: self._schedule_of(run) for run in self._failing(promise)}.values()
+        related = [each for each in failing if each.seed == self._original.seed and self._has_failed(each, promise)]
+        return min((each for each in related if each.servers <= self._original.servers), key=order, default=None)
+
+    def _broken(self) -> list[str]:
+        """The promises that have a smallest case, the worst first."""
+        codes = {catalog.promise_of(code): code for run in self._runs for code in reversed(run.codes)}
+        promises = dict.fromkeys(promise for run in self._runs for promise in run.broken)
+        return sorted(filter(self._smallest, promises), key=lambda name: catalog.damage_rank(name, codes.get(name, "")))
+
+    def _unconfirmed(self) -> list[tuple[str, Schedule]]:
+        """The smallest cases that lack runs and can get them, with their promises; the cheapest first."""
+        cases = [(promise, case) for promise in self._broken() if (case := self._smallest(promise))]
+        lacking = [(promise, case) for promise, case in cases if len(self._results(case, promise)) < CONFIRMATIONS]
+        possible = [(promise, case) for promise, case in lacking if self._starved[case.to_json()] < STARVED_MAX]
+        return sorted(possible, key=lambda each: len(each[1].faults))
 
     # ---- the result --------------------------------------------------------------------------------------------------
 
-    def _smallest(self, promise: str) -> Schedule | None:
-        """The smallest schedule that has broken the promise often enough, of those that stem from the original."""
-        failures = Counter(run.schedule for run in self._failing(promise))
-        failing = [_parsed(text, self._folder) for text, count in failures.items() if count >= self._effort.failures]
-        related = [schedule for schedule in failing if schedule.seed == self._original.seed]
-        return min(related, key=lambda schedule: size(_case(schedule)), default=None)
-
-    def _best(self) -> tuple[str, Schedule | None]:
-        """The promise and the case to report: see rule 4."""
-        cases = [(promise, case) for promise in self._promises if (case := self._smallest(promise))]
-        halved = [(promise, case) for promise, case in cases if 2 * len(case.faults) <= len(self._original.faults)]
-        return next(iter(halved or cases), (self._promises[0], None))
-
     def save(self, *, whole: bool = False, interrupted: bool = False) -> ShrunkOnHosts:
-        """Save the smallest case so far, and the result.  Raises OSError."""
-        promise, smallest = self._best()
-        failing = damage = ""
-        if smallest is not None:
-            text = smallest.to_json()
-            record = next(run for run in self._failing(promise) if run.schedule == text)
-            failing, damage = record.run, record.damage
-            files.write_atomically(self._folder / SCHEDULE, text.encode())
-            save(with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
-            (self._folder / FAILING).unlink(missing_ok=True)
-            (self._folder / FAILING).symlink_to(failing)
-        case = smallest or self._original
+        """Save the smallest cases so far, and the result.  Raises OSError."""
+        smallest = {name: case for name in self._broken() if (case := self._smallest(name, confirmed_first=True))}
+        aims = [name for name in self._promises if name in smallest]
+        halved = [name for name in aims if 2 * len(smallest[name].faults) <= len(self._original.faults)]
+        promise = next(iter(halved or aims), self._promises[0])  # see rule 6
+        shutil.rmtree(self._folder / CASES, ignore_errors=True)
+        cases = {name: self._save_case(name, schedule, name == promise) for name, schedule in smallest.items()}
+        schedule, case = smallest.get(promise, self._original), cases.get(promise, shrink_file.Case(promise))
         distinct = {rerun.to_json(): rerun for rerun in self._reruns}.values()
         reruns = [broke for rerun in distinct for broke in self._results(rerun, promise)]
-        of_case = self._results(case, promise)
         result = ShrunkOnHosts(
             promise=promise,
             system=self._plan.system,
-            servers=case.servers,
-            faults=len(case.faults),
+            servers=schedule.servers,
+            faults=len(schedule.faults),
             faults_before=len(self._original.faults),
-            kinds=[fault.kind for fault in case.faults],
-            failing=failing,
+            kinds=[fault.kind for fault in schedule.faults],
+            failing=case.run,
             reruns=len(reruns),
             reproduced=sum(reruns),
-            case_runs=len(of_case),
-            case_failures=sum(of_case),
+            case_runs=case.runs,
+            case_failures=case.failures,
             runs=len(self._runs),
             took_s=round(time.monotonic() - self._started, 1),
             whole=whole,
             interrupted=interrupted,
-            damage=damage,
+            damage=case.damage,
+            cases=list(cases.values()),
         )
         shrink_file.save(result, self._folder)
         return result
 
-    def write_test(self, result: ShrunkOnHosts) -> None:
-        """Write the smallest case as a test.  Raises OSError."""
-        _, smallest = self._best()
-        assert smallest is not None
-        story = ""
-        with contextlib.suppress(HistoryError):
-            story = story_of(self._folder / FAILING, result.promise)
-        pytest_file.write(self._plan, smallest, result, story, self._folder)
+    def _save_case(self, promise: str, schedule: Schedule, is_result: bool) -> shrink_file.Case:
+        text, results = schedule.to_json(), self._results(schedule, promise)
+        record = next(run for run in self._failing(promise) if run.schedule == text)
+        name = re.sub(r"[^\w-]", "_", promise)[:80]  # a journal may come from anybody
+        case = shrink_file.Case(
+            promise,
+            servers=schedule.servers,
+            runs=len(results),
+            failures=sum(results),
+            folder="." if is_result else f"{CASES}/{name}",
+            run=record.run,
+        )
+        return case_folder.write(case, self._plan_for(schedule), schedule, self._folder)
+
+    @property
+    def starved_runs(self) -> int:
+        return self._starved.total()
 
 
 def shrink_on_hosts(
@@ -262,28 +413,25 @@ def shrink_on_hosts(
     """
     if not _is_for_search(out):
         raise UsageError(f"{out}: it is not empty", remedy="Choose another folder.")
-    with Series(out, "search", progress, trust) as series:
+    with Series(out, "search", progress, trust, effort.jobs) as series:
         search = HostSearch(plan, schedule, promises, suspects, series, effort, progress.log)
         try:
             search.save()
-            search.run()
-            result = search.save(whole=True)
-        except BudgetSpent:
-            result = search.save()
+            result = search.save(whole=search.run())
         except KeyboardInterrupt:
+            series.stop()
             result = search.save(interrupted=True)
             if not result.failing:
                 raise
             progress.log("interrupted: the smallest case so far is saved")
     if not result.failing:
         often = "again" if effort.failures == 1 else f"{effort.failures} times"
+        starved = f"; the hosts were starved in {search.starved_runs} of them" if search.starved_runs else ""
         raise NotReproduced(
             f"{plural(len(schedule.faults), 'fault')} did not break {promises[0]} {often} in "
-            f"{plural(result.runs, 'run')}",
+            f"{plural(result.runs, 'run')}{starved}",
             remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
-    with warn_on_error(f"{out}: the test cannot be written"):
-        search.write_test(result)
     return result
 
 

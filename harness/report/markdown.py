@@ -214,7 +214,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
     if not path.is_dir():
         yield fenced([f"$ {rerun_command(path)}"], "console")
         return
-    name = packed_run.name_of(path.resolve())
+    name = packed_run.name_of(path, verdict)
     yield "Make this file with `onethrone pack` and attach it. It holds the faults, the settings and all logs."
     yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
 

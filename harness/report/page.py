@@ -21,7 +21,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import rerun_command as usual_command
-from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.common.timeline import STARTING_OPS, Timeline
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
@@ -36,8 +36,6 @@ ENTRY = "main.js"
 
 OPS_PER_S = 15_000
 """Ops that a report is built from in a second, roughly."""
-STARTING_OPS = 1000
-"""Maximum number of ops in which to look for the versions that servers log when they start."""
 
 
 def write_report(

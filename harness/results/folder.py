@@ -25,6 +25,9 @@ from onethrone.harness.common.embedding import notify
 STAMP = "%Y%m%dT%H%M%SZ"
 """The name of a run's folder: when it was made."""
 
+FAILURES = "failures"
+"""In a campaign's folder: that of the follow-ups of each failure."""
+
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _STAMPED = re.compile(r"(?:^|/)\d{8}T\d{6}Z(?:-\d+)?$")
 _MAX_RUNS_PER_SECOND = 1000
@@ -177,6 +180,15 @@ def create(results: Path, name: str) -> RunFolder:
 def is_campaign(path: Path) -> bool:
     """Whether this is the folder of a campaign."""
     return os.path.isfile(path / "campaign.jsonl")
+
+
+def names_failure(path: Path) -> bool:
+    """Whether this is the name of a campaign's failure: `CAMPAIGN/failures/g1`, or `g1` if no file has that name."""
+    if not re.fullmatch(r"g\d+", path.name):
+        return False
+    if path.parent.name == FAILURES and is_campaign(path.parent.parent):
+        return True
+    return (path.parent.name == FAILURES or path.parent == Path()) and not os.path.lexists(path)
 
 
 def refuse_campaign(path: Path) -> None:

@@ -1,6 +1,7 @@
 """A run in one file: a zip archive that every command takes in place of the run's folder.
 
 The archive holds the files of the folder, and `SHA256SUMS` with the checksum of each, as `sha256sum -c` reads it.
+If the run is that of a smallest case on hosts, the case's pytest file comes with it, in `test/`.
 Nothing of the machine or the moment goes into it, so the same files make the same bytes (with the same zlib).
 
 An archive may come from anybody.  Only plain files with plain names are taken, so nothing leads outside of the folder
@@ -9,6 +10,7 @@ that it is unpacked into.  That folder is hidden at first, and gets its name onc
 
 from __future__ import annotations
 
+import filecmp
 import hashlib
 import importlib.util
 import os
@@ -18,12 +20,19 @@ import stat
 import zipfile
 import zlib
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
-from onethrone.checker.history import HistoryError, locate
+from onethrone.checker import catalog
+from onethrone.checker.history import HistoryError, locate, read
+from onethrone.checker.schema import InvalidValue
+from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Work, working
+from onethrone.harness.common.timeline import STARTING_OPS, Timeline
+from onethrone.harness.results import shrink_file
+from onethrone.harness.results.verdict_file import recheck
 
 SUMS = "SHA256SUMS"
 
@@ -45,28 +54,53 @@ _CHUNK = 1 << 20
 
 
 def pack(run: Path, out: Path | None = None) -> Path:
-    """Pack a run's folder into `out`, or into the file `name_of` in the working directory.  Raises UsageError."""
+    """Pack a run's folder into `out`, and return that.  Raises UsageError.
+
+    The default is the file `name_of` in the working directory, with a number if something else has that name.
+    """
     folder = _folder(run)
     path = out or Path(name_of(folder))
+    partial_path = files.temporary_path(path)
     try:
-        with (
-            files.replacing(path) as partial_path,
-            zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive,
-            working("packing") as work,
-        ):
-            names = list(_names(folder))
-            work.total = sum((folder / name).stat().st_size for name in names)
-            sums = [f"{_add(archive, folder, name, work)}  {name}\n" for name in names]
-            archive.writestr(_info(SUMS), "".join(sums))
+        with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive, working("packing") as work:
+            sources = _sources(folder)
+            work.total = sum(source.stat().st_size for source in sources.values())
+            sums = "".join(f"{_add(archive, source, name, work)}  {name}\n" for name, source in sources.items())
+            archive.writestr(_info(SUMS), sums)
+        return partial_path.replace(out or _claim(path, partial_path, sums))
     except OSError as error:
         raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or path)) from None
-    return path
+    finally:
+        partial_path.unlink(missing_ok=True)
 
 
-def name_of(folder: Path) -> str:
-    """What the archive of a run's folder is called: its time, and the name of the run."""
-    unpacked = re.fullmatch(r"\d{8}T\d{6}Z(-\d+)?-\D.*", folder.name)  # it has both already
-    return f"{folder.name}{'' if unpacked else f'-{folder.parent.name}'}{files.PACK_SUFFIX}"
+def name_of(folder: Path, verdict: Verdict | None = None) -> str:
+    """What the archive of a run is called: its system and release, and its worst violation or else its verdict."""
+    try:
+        timeline, verdict = Timeline.of(islice(read(folder), STARTING_OPS)), verdict or recheck(folder)
+    except (HistoryError, InvalidValue):
+        return f"damaged-run{files.PACK_SUFFIX}"
+    outcome = "valid" if verdict.valid is True else "unknown"
+    for worst in verdict.worst_first[:1]:
+        outcome = worst.code if worst.code in catalog.violation_types() else worst.promise
+    parts = (timeline.run.system if timeline.run else "", timeline.version, outcome)
+    words = (re.sub(r"[^A-Za-z0-9.]+", "-", str(part or ""))[:60].strip("-.") for part in parts)
+    return f"{'-'.join(filter(None, words)) or 'run'}{files.PACK_SUFFIX}"
+
+
+def _claim(wanted: Path, archive: Path, sums: str) -> Path:
+    """The first of `NAME.zip`, `NAME-2.zip` and so on that is free or is this archive, and that can be unpacked."""
+    for number in range(1, FILES_MAX):
+        path = wanted if number == 1 else wanted.with_stem(f"{wanted.stem}-{number}")
+        if os.path.lexists(folder_of(path)) and not _has_sums(folder_of(path), sums.encode()):
+            continue
+        try:
+            path.touch(exist_ok=False)
+        except FileExistsError:
+            if not (path.is_file() and filecmp.cmp(path, archive, shallow=False)):
+                continue
+        return path
+    raise UsageError("there are too many packs of this name", where=str(wanted), remedy="Choose one with --out.")
 
 
 def folder_of(path: Path) -> Path:
@@ -139,6 +173,14 @@ def _folder(run: Path) -> Path:
     return run.resolve()
 
 
+def _sources(folder: Path) -> dict[str, Path]:
+    """The files to pack, by their names in the archive, in order."""
+    sources = {name: folder / name for name in _names(folder)}
+    for test in shrink_file.tests_of(folder):
+        sources |= {f"{shrink_file.TEST}/{name}": test / name for name in _names(test) if "__pycache__" not in name}
+    return dict(sorted(sources.items()))
+
+
 def _names(folder: Path) -> Iterator[str]:
     """The regular files below a folder, in order.  Links are left out: they mean nothing elsewhere."""
     paths = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
@@ -163,10 +205,10 @@ def _info(name: str) -> zipfile.ZipInfo:
     return info
 
 
-def _add(archive: zipfile.ZipFile, folder: Path, name: str, work: Work) -> str:
+def _add(archive: zipfile.ZipFile, file: Path, name: str, work: Work) -> str:
     """Add a file; returns its checksum."""
     digest = hashlib.sha256()
-    with files.open_file(folder / name) as source, archive.open(_info(name), "w", force_zip64=True) as target:
+    with files.open_file(file) as source, archive.open(_info(name), "w", force_zip64=True) as target:
         while chunk := source.read(_CHUNK):
             digest.update(chunk)
             target.write(chunk)
@@ -223,9 +265,13 @@ def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path, work: 
 
 def _existing_copy(folder: Path, archive: zipfile.ZipFile) -> Path:
     """The folder, if this very archive was unpacked there."""
-    try:
-        if files.read(folder / SUMS) == archive.read(SUMS):
-            return folder
-    except OSError:
-        pass
+    if _has_sums(folder, archive.read(SUMS)):
+        return folder
     raise UsageError(f"{folder} is there already, and is something else; move it, or rename the packed file")
+
+
+def _has_sums(folder: Path, sums: bytes) -> bool:
+    try:
+        return files.read(folder / SUMS) == sums
+    except OSError:
+        return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import msgspec
@@ -10,6 +11,10 @@ from onethrone.checker.plural import plural
 from onethrone.harness.common import files
 
 FILE = "search.json"
+TEST = "test"
+"""The folder of the pytest file, in that of a case or in a pack."""
+CONFIRMATIONS = 3
+"""Number of runs that each smallest case gets on hosts, to show how reliably it fails."""
 
 
 class Case(msgspec.Struct, frozen=True):
@@ -25,13 +30,23 @@ class Case(msgspec.Struct, frozen=True):
     servers: int = 0
     runs: int = 0
     failures: int = 0
-    """The runs of this schedule that could tell, and those of them that broke the promise."""
+    """The runs of this schedule, except starved ones, and those of them that broke the promise."""
     folder: str = ""
     """It has the schedule and the plan."""
     run: str = ""
     """The folder of a run that failed."""
     test: str = ""
     """The pytest file; empty if it could not be written."""
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether it has had enough runs on hosts to give a rate."""
+        return self.runs >= CONFIRMATIONS
+
+    def below(self, parent: Path) -> Case:
+        """The case with paths that start at `parent`."""
+        paths = {name: str(parent / path) for name in ("folder", "run", "test") if (path := getattr(self, name))}
+        return msgspec.structs.replace(self, **paths)
 
 
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
@@ -61,12 +76,14 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
     interrupted: bool = False
     damage: str = ""
     """The worst that happened in the failing run, as a sentence."""
+    cases: list[Case] = []
+    """One for each promise that any run broke, the worst first.  The fields above are about that of `promise`."""
 
     @property
     def rates(self) -> str:
         """How often the failure came back, in one or two sentences."""
         again = f"It failed again in {self.reproduced} of {plural(self.reruns, 'rerun')}."
-        if not self.failing or self.faults == self.faults_before:
+        if not self.failing or (self.faults == self.faults_before and self.reruns >= self.case_runs):
             return again
         runs = plural(self.case_runs, "run")
         of_case = f"The smallest case broke the same promise in {self.case_failures} of {runs}."
@@ -81,3 +98,27 @@ def save(result: ShrunkOnHosts, folder: Path) -> None:
 def load(folder: Path) -> ShrunkOnHosts | None:
     """The result in a search's folder; None if it is missing or unreadable."""
     return files.read_record(folder / FILE, ShrunkOnHosts)
+
+
+def failing_run(folder: Path) -> Path | None:
+    """The run that stands for the folder of a search, or of one of its cases; None if there is none."""
+    if result := load(folder):
+        return files.below(folder, result.failing)
+    search = Path(os.path.realpath(folder)).parent.parent  # `SEARCH/cases/PROMISE`
+    cases = result.cases if (result := load(search)) else []
+    return next((files.below(search, case.run) for case in cases if _is_same(search, case.folder, folder)), None)
+
+
+def tests_of(run: Path) -> list[Path]:
+    """The folders with the pytest files of those cases whose failing run this is (`SEARCH/runs/NAME/TIME`)."""
+    search = Path(os.path.realpath(run)).parent.parent.parent
+    if (result := load(search)) is None:
+        return []
+    cases = result.cases or [Case(result.promise, folder=".", run=result.failing)]  # an earlier version listed none
+    tests = (files.below(search, f"{case.folder}/{TEST}") for case in cases if _is_same(search, case.run, run))
+    return list(filter(None, tests))
+
+
+def _is_same(search: Path, name: str, folder: Path) -> bool:
+    path = files.below(search, name)
+    return path is not None and os.path.realpath(path) == os.path.realpath(folder)

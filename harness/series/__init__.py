@@ -1,6 +1,6 @@
 """A series of runs on hosts, each in a child process: what `campaign`, `bisect`, `failover` and `shrink` stand on.
 
-    runner       `Series`: one run after another in a folder, which the next command can resume
+    runner       `Series`: runs side by side in a folder, which the next command can resume
     process      `RunProcess`: one run in a child process; it never blocks, so a caller may poll several
     child        any child process, with a deadline for its current step
     deadlines    the deadline of each phase of a run

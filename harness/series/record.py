@@ -10,6 +10,7 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.results import NOT_TESTED
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.series import pool
 
 Outcome = Literal["broken", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")
@@ -38,6 +39,8 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """The worst that happened in it, as a sentence."""
     has_faults: bool = False
     """Whether any fault was verified."""
+    starved: bool = False
+    """Whether this machine was too busy for it.  Then it says nothing about a promise that it did not break."""
     failure: str = ""
     remedy: str = ""
     """What kept the harness from finishing it, and what to do about that."""
@@ -56,6 +59,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
             codes=tuple(dict.fromkeys(violation.code for violation in verdict.violations)),
             damage=next((damage.text for damage in verdict.damage), ""),
             has_faults=bool(verdict.counts.get("faults_verified")),
+            starved=pool.starved({reason.code for reason in verdict.unknown}),
         )
 
     @property
@@ -70,7 +74,9 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def outcome(self, promise: str) -> Outcome:
         """What it shows about one promise."""
-        return "broken" if promise in self.broken else "held" if promise in self.held else "unknown"
+        if promise in self.broken:
+            return "broken"
+        return "held" if promise in self.held and not self.starved else "unknown"
 
 
 def outcome_of(verdict: Verdict, promise: str) -> Outcome:

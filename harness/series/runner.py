@@ -1,37 +1,40 @@
-"""A series: runs on hosts, one after another, in a folder that a later command can resume.
+"""A series: runs on hosts, in a folder that a later command can resume.
 
-    with Series(folder, "search", progress) as series:
-        while schedule := choose(series.records):       # the records of earlier commands are there, too
-            series.run(plan, schedule)
+    with Series(folder, "search", progress, jobs=4) as series:
+        while ended := series.advance(wanted(series.records, series.running)):   # earlier commands' records, too
+            print(ended.result().summary)
 
     tried.jsonl                  the journal: a `RunRecord` for each run
     runs/<name>/<UTC time>/      each run, as `onethrone run` leaves it
-    .running/                    the files of the run in progress (`harness.series.process`)
+    .running/<number>/           the files of each run in progress (`harness.series.process`)
 
 The rules:
 
 1.  Each run has a child process, with a deadline for each phase.  A run that misses one is recorded as a failure of
     the harness.
-2.  Ctrl-C, SIGTERM and SIGHUP stop the run, which heals its hosts and is recorded.  Then the series ends.
-3.  So does a run that leaves a fault on the hosts, or whose process dies: the next one could not be trusted.
-4.  To resume, open the same folder.  A run whose parent was killed has stopped by itself, but is not in the journal.
+2.  Runs go side by side as far as the pool has room (`harness.series.pool`), but only on hosts that are made for them.
+3.  Ctrl-C, SIGTERM and SIGHUP stop all runs, which heal their hosts and are recorded.  Then the series ends.
+4.  So does a run that leaves a fault on the hosts, or whose process dies: the next one could not be trusted.
+    However the series ends, no run outlives it.
+5.  To resume, open the same folder.  A run whose parent was killed has stopped by itself, but is not in the journal.
     It is judged and recorded then, as interrupted unless its history is complete.
-5.  Only one process has a folder open at a time.
+6.  Only one process has a folder open at a time.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import os
 import re
 import shlex
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import FrameType
-from typing import Self
+from typing import NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -41,6 +44,7 @@ from onethrone.checker.schema import InvalidValue
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results.best_effort import warn_on_error
@@ -51,6 +55,7 @@ from onethrone.harness.runs.run_schedule import load_schedule
 from onethrone.harness.series import journal
 from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
+from onethrone.harness.series.pool import Pool
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.record import RUN_PATH, RunRecord
 from onethrone.nemesis.schedule import Schedule
@@ -62,15 +67,61 @@ _INCOMPLETE = ("cut-off", "ended-early")
 """The codes of the reasons which say that a history ends before its schedule."""
 
 
+class Request(NamedTuple):
+    """A run to make."""
+
+    plan: Plan
+    schedule: Schedule | None = None
+    """The faults, in place of those that the plan names or would draw."""
+    shown: bool = False
+    """Show the run's own progress, as `onethrone run` does."""
+    refuse_logs: bool = True
+    """See `harness.runs.run.execute`."""
+
+
+class Ended(NamedTuple):
+    """A run that is over."""
+
+    request: Request
+    took_s: float
+    outcome: RunRecord | BaseException
+
+    def result(self) -> RunRecord:
+        """Its record, which is in the series by now.
+
+        Raises:
+            KeyboardInterrupt: The run was interrupted.
+            HarnessError: The run left a fault on the hosts, it could not begin, or its process died.
+            UsageError: The plan cannot run, or not on these hosts.
+        """
+        if isinstance(self.outcome, BaseException):
+            raise self.outcome
+        if self.outcome.repair:
+            raise HarnessError(self.outcome.repair)
+        if self.outcome.interrupted:
+            raise KeyboardInterrupt
+        return self.outcome
+
+
+class _Started(NamedTuple):
+    request: Request
+    process: RunProcess
+    folder: Path
+    at: float
+
+
 class Series:
     """The runs in one folder.  Use it as a context manager, which holds the folder's lock.
 
     Attributes:
         records: Every run that has a history, in the order in which they were recorded.
+        pool: It says how many runs may go side by side.
     """
 
-    def __init__(self, folder: Path, noun: str, progress: Progress, trust: Trust = NO_TRUST) -> None:
-        """Open a folder, new or not.  `noun` names the series in errors.
+    def __init__(
+        self, folder: Path, noun: str, progress: Progress, trust: Trust = NO_TRUST, jobs: int | None = 1
+    ) -> None:
+        """Open a folder, new or not.  `noun` names the series in errors, and `jobs` is for its `Pool`.
 
         Raises:
             UsageError: The folder cannot be written, its journal is damaged, or `journal.lock` refuses it.
@@ -78,7 +129,10 @@ class Series:
         """
         self.folder = folder
         self._progress = progress
+        self.pool = Pool(jobs)
         self._running = folder.resolve() / RUNNING
+        self._started: list[_Started] = []
+        self._numbers = itertools.count(1)
         with contextlib.ExitStack() as resources:
             try:
                 folder.mkdir(parents=True, exist_ok=True)
@@ -89,6 +143,8 @@ class Series:
                 raise UsageError(f"{folder}: no run can be saved there: {error.strerror}") from None
             with progress.working("waiting for the last run to stop", at_most_s=DEADLINES.end_s):
                 stop_orphans(self._running, DEADLINES.end_s)
+            shutil.rmtree(self._running, ignore_errors=True)
+            resources.callback(shutil.rmtree, self._running, ignore_errors=True)
             self._record_leftovers()
             self._resources = resources.pop_all()
 
@@ -96,44 +152,55 @@ class Series:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._resources.close()
+        with self._resources:
+            self.stop()
 
-    def run(
-        self, plan: Plan, schedule: Schedule | None = None, *, shown: bool = False, refuse_logs: bool = True
-    ) -> RunRecord:
-        """Execute one run, and add it to `records`.
+    @property
+    def running(self) -> list[Request]:
+        """The runs in progress."""
+        return [started.request for started in self._started]
 
-        Args:
-            schedule: The faults, in place of those that the plan names or would draw.
-            shown: Show the run's own progress, as `onethrone run` does.
-            refuse_logs: See `harness.runs.run.execute`.
+    def advance(self, wanted: Iterable[Request] = ()) -> Ended | None:
+        """Start runs while there is room, until any run ends.  The others go on.  None if there is no run to wait for.
+
+        A request is taken from `wanted` only when it can start, so a generator decides on the latest facts.
 
         Raises:
-            KeyboardInterrupt: The run was interrupted.
-            HarnessError: The run left a fault on the hosts, it could not begin, or its process died.
-            UsageError: The plan cannot run, or not on these hosts.
+            KeyboardInterrupt: A signal came.  All runs have ended, and are recorded.
+            HarnessError: The folder cannot be written, or a run that a signal stopped left a fault on the hosts.
         """
-        plan = plan.replace(name=plan.name or system_of(plan).profile().name)
-        text = "" if schedule is None else schedule.to_json()
-        signalled: list[int] = []
+        requests = iter(wanted)
+        with _signals_noted() as signalled:
+            while not signalled:
+                if over := next((each for each in self._started if each.process.poll() is not None), None):
+                    ended = self._finish(over)
+                    if not signalled or _repair_of(ended):
+                        return ended
+                elif self._has_room() and (request := next(requests, None)):
+                    self._start(request)
+                elif self._started:
+                    time.sleep(POLL_S)
+                else:
+                    return None
+            self.stop()
+        raise KeyboardInterrupt
 
-        def on_signal(number: int, _: FrameType | None) -> None:
-            if signalled:
-                os.write(2, b"onethrone: already ending; please wait\n")
-            signalled.append(number)
+    def run(self, plan: Plan, schedule: Schedule | None = None) -> RunRecord:
+        """Execute one run while no other is in progress.  Raises as `advance` and `Ended.result` do."""
+        ended = self.advance([Request(plan, schedule)])
+        assert ended is not None
+        return ended.result()
 
-        try:
-            with signals.handled(signals.TERMINATING, on_signal):
-                process = self._start(plan, text, self._progress if shown else Progress(quiet=True), refuse_logs)
-                record = replace(_wait(process, signalled), schedule=text, program=program_of(plan))
-                self._record(record)
-        finally:
-            shutil.rmtree(self._running, ignore_errors=True)
-        if record.repair:
-            raise HarnessError(record.repair)
-        if record.interrupted or signalled:
-            raise KeyboardInterrupt
-        return record
+    def stop(self) -> None:
+        """Stop and record the runs in progress.  Raises HarnessError if one leaves a fault, or cannot be recorded."""
+        with _signals_noted(ending=True):
+            for started in self._started:
+                started.process.stop(INTERRUPTED)
+            while [started for started in self._started if started.process.poll() is None]:  # each has its deadline
+                time.sleep(POLL_S)
+            repairs = [_repair_of(self._finish(started)) for started in list(self._started)]
+        if any(repairs):
+            raise HarnessError("\n".join(filter(None, repairs)))
 
     def publish(self, name: str, results: object, page: Callable[[], str]) -> None:
         """Replace the results so far: the JSON file of this name, and the page.
@@ -152,20 +219,42 @@ class Series:
         """The error to raise when a file in the folder cannot be written."""
         return HarnessError(f"{self.folder}: cannot be written: {error.strerror}", remedy="Free some space there.")
 
-    def _start(self, plan: Plan, schedule: str, display: Progress, refuse_logs: bool) -> RunProcess:
+    def _has_room(self) -> bool:
+        """See rule 2.  The runs of one series all have their hosts made, or none has."""
+        if not self._started:
+            return True
+        return host_spec(self._started[0].request.plan.hosts).provisioned and self.pool.has_room(len(self._started))
+
+    def _start(self, request: Request) -> None:
+        plan = request.plan.replace(name=request.plan.name or system_of(request.plan).profile().name)
+        folder = self._running / str(next(self._numbers))
+        display = self._progress if request.shown else Progress(quiet=True)
         try:
-            shutil.rmtree(self._running, ignore_errors=True)
-            self._running.mkdir()
-            if schedule:
-                file = self._running / "schedule.json"
-                file.write_text(schedule, encoding="utf-8")
+            folder.mkdir(parents=True)
+            if request.schedule is not None:
+                file = folder / "schedule.json"
+                file.write_text(request.schedule.to_json(), encoding="utf-8")
                 plan = with_schedule(plan, str(file))
             deadlines = DEADLINES._replace(length_s=_length_s(plan))
-            return RunProcess(
-                plan, self._running, self.folder / RUNS, deadlines, display=display, refuse_logs=refuse_logs
+            process = RunProcess(
+                plan, folder, self.folder / RUNS, deadlines, display=display, refuse_logs=request.refuse_logs
             )
         except OSError as error:
             raise self.write_error(error) from None
+        self._started.append(_Started(request, process, folder, time.monotonic()))
+        self.pool.started()
+
+    def _finish(self, started: _Started) -> Ended:
+        """Record a run whose process has exited."""
+        self._started.remove(started)
+        request, outcome = started.request, _outcome_of(started.process)
+        shutil.rmtree(started.folder, ignore_errors=True)
+        self.pool.finished(isinstance(outcome, RunRecord) and outcome.starved)
+        if isinstance(outcome, RunRecord):
+            schedule = "" if request.schedule is None else request.schedule.to_json()
+            outcome = replace(outcome, schedule=schedule, program=program_of(request.plan))
+            self._record(outcome)
+        return Ended(request, time.monotonic() - started.at, outcome)
 
     def _record(self, record: RunRecord) -> None:
         try:
@@ -175,7 +264,7 @@ class Series:
         self.records.append(record)
 
     def _record_leftovers(self) -> None:
-        """See rule 4."""
+        """See rule 5."""
         recorded = {record.run for record in self.records}
         for path in sorted(self.folder.glob(f"{RUNS}/*/*")):
             run, folder = str(path.relative_to(self.folder)), RunFolder(path, self.folder / RUNS)
@@ -188,9 +277,11 @@ class Series:
 
 
 @contextlib.contextmanager
-def resumable(folder: RunFolder, command: str, noun: str, progress: Progress, trust: Trust) -> Iterator[Series]:
+def resumable(
+    folder: RunFolder, command: str, noun: str, progress: Progress, trust: Trust, jobs: int | None
+) -> Iterator[Series]:
     """The series of a command that has `--resume`.  If anything ends the block early, it logs how to continue."""
-    with Series(folder.path, noun, progress, trust) as series:
+    with Series(folder.path, noun, progress, trust, jobs) as series:
         progress.log(f"this {noun} is saved in {folder.path}")
         try:
             with folder.in_progress(has_verdict=False):
@@ -219,24 +310,32 @@ def _length_s(plan: Plan) -> float:
     return length_s + (plan.nemesis.settle_s or 0.0) + plan.bounds.convergence_s
 
 
-def _wait(process: RunProcess, signalled: list[int]) -> RunRecord:
-    """Wait until the run has ended, and stop it as soon as `signalled` has a signal.  Raises as `Series.run` does."""
-    try:
-        while not signalled and process.poll() is None:
-            time.sleep(POLL_S)
-    finally:  # whatever ends the wait, no run outlives it
-        process.stop(INTERRUPTED)
-        process.wait()
+@contextlib.contextmanager
+def _signals_noted(*, ending: bool = False) -> Iterator[list[int]]:
+    """The terminating signals that arrive during the block, which they do not interrupt."""
+    signalled: list[int] = []
+
+    def on_signal(number: int, _: FrameType | None) -> None:
+        if signalled or ending:
+            os.write(2, b"onethrone: already ending; please wait\n")
+        signalled.append(number)
+
+    with signals.handled(signals.TERMINATING, on_signal):
+        yield signalled
+
+
+def _outcome_of(process: RunProcess) -> RunRecord | BaseException:
+    """The record of a run whose process has exited, or the error for which it has none."""
     late = "" if process.why == INTERRUPTED else process.why
     try:
         record = process.result()
-    except (UsageError, HarnessError, KeyboardInterrupt):
-        if signalled:
-            raise KeyboardInterrupt from None
-        if late:
-            raise HarnessError(f"the run did not finish: {late}") from None
-        raise
+    except (UsageError, HarnessError, KeyboardInterrupt) as error:
+        return HarnessError(f"the run did not finish: {late}") if late else error
     return replace(record, failure=late, remedy="", interrupted=False) if late else record
+
+
+def _repair_of(ended: Ended) -> str:
+    return ended.outcome.repair if isinstance(ended.outcome, RunRecord) else ""
 
 
 def _read(file: Path, noun: str) -> list[RunRecord]:

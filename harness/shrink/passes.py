@@ -27,6 +27,7 @@ BISECTIONS_MAX = 6
 NEAR_S, NEAR = 0.05, 0.15
 """Bisection stops within this many seconds, or this share, of a time that is known to be too short."""
 
+Pass = Callable[[Search], None]
 Steps = Iterator[tuple[Schedule | None, str]]
 """Simpler schedules, the simplest first, each with a description of the change."""
 
@@ -51,26 +52,16 @@ def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | 
 # ---- the passes ------------------------------------------------------------------------------------------------------
 
 
-def choose(
-    *, shorten_recovery: bool = False, slow: bool = False, recovery_s: float = 0.0
-) -> list[Callable[[Search], None]]:
-    """The passes for `Search.run`, in order.
+def choose(*, shorten_recovery: bool = False, recovery_s: float = 0.0) -> list[Pass]:
+    """The passes for `Search.run` in the simulator, in order.
 
     Args:
         shorten_recovery: Whether the recovery phases may be shortened, too.
-        slow: Whether each evaluation takes minutes. If so, only faults are removed and simplified.
         recovery_s: The length of a recovery phase in which a correct server is sure to converge.
     """
-    if slow:
-        return [_fewer_faults, _simpler_faults, _plainer_params]
-    first = [_fewer_faults, _fewer_servers, _default_parameters, _simpler_faults, _plainer_params, _shorter_run]
+    first = [fewer_faults, fewer_servers, _default_parameters, simpler_faults, plainer_params, _shorter_run]
     last = [*([_shorter_recovery] if shorten_recovery else []), _shorter_faults, _rounder]
     return [partial(_fixed_times, recovery_s), *first, *last]
-
-
-def removal_only() -> list[Callable[[Search], None]]:
-    """The passes that remove faults, and leave the others as they are."""
-    return [_fewer_faults]
 
 
 def _fixed_times(recovery_s: float, search: Search) -> None:
@@ -90,7 +81,7 @@ def _fixed_times(recovery_s: float, search: Search) -> None:
     ])  # fmt: skip
 
 
-def _fewer_faults(search: Search) -> None:
+def fewer_faults(search: Search) -> None:
     """Try the suspects. Then run ddmin over complements: drop all faults, halves, quarters, and so on."""
     guesses, search.suspects = search.suspects, ()
     search.try_each([
@@ -129,12 +120,18 @@ def _storm_ends_with_its_faults(search: Search) -> None:
     search.try_each([search.with_schedule(majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
 
 
-def _fewer_servers(search: Search) -> None:
+def fewer_servers(search: Search) -> None:
     """Fewer servers, as long as every host that a fault names is among them."""
     schedule = search.best.schedule
     names = [f"n{number}" for number in range(1, schedule.servers)]
     numbers = [n for n in range(search.servers_min, schedule.servers) if not schedule.unknown_hosts(names[:n])]
     search.try_each([search.with_schedule(replaced(schedule, servers=n), f"{n} servers") for n in numbers])
+
+
+def no_holds(search: Search) -> None:
+    """End each fault at its time, without waiting for the cluster.  On hosts, such a wait may take a whole bound."""
+    faults = tuple(msgspec.structs.replace(fault, until="") for fault in search.best.faults)
+    search.try_one(search.with_schedule(replaced(search.best.schedule, faults=faults), "no fault is held"))
 
 
 def _default_parameters(search: Search) -> None:
@@ -146,14 +143,14 @@ def _default_parameters(search: Search) -> None:
         search.try_one(search.with_parameters(parameters, f"the default for the simulation parameter {name}"))
 
 
-def _simpler_faults(search: Search) -> None:
+def simpler_faults(search: Search) -> None:
     """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
     for id_ in _ids(search):
         for simpler in (kinds, shapes, targets, ends, triggers):
             _try_steps(search, simpler(search.best.schedule, id_))
 
 
-def _plainer_params(search: Search) -> None:
+def plainer_params(search: Search) -> None:
     """Parameters left out, or numbers with fewer digits."""
     for id_ in _ids(search):
         for name in fault_by_id(search.best.schedule, id_).params:

@@ -5,14 +5,17 @@
     tried.jsonl   runs/0.3.14/           the series (`harness.series.runner`)
 
 An interrupted run counts only if it broke the promise. Otherwise it is repeated when the bisection resumes.
+The runs of one release go side by side.  A starved run never shows that the promise held.  It is repeated, up to as
+many times as the release has runs, and after that the release is unknown.
 A release that cannot be fetched, or does not start, is unknown: the search continues with its neighbors.
 So is a library's release with which no candidate acts. It gets no second run.
 """
 
 from __future__ import annotations
 
+import math
 import statistics
-import time
+from collections.abc import Iterator
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
@@ -27,7 +30,7 @@ from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.series.record import RunRecord
-from onethrone.harness.series.runner import Series, with_schedule
+from onethrone.harness.series.runner import Request, Series, with_schedule
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.program_cache import UnavailableProgram
 
@@ -51,6 +54,7 @@ class BisectRunner:
         self._progress = progress
         self._log = progress.log
         self._took_s: list[float] = []
+        self._at_once = 1
         self._update()
 
     def run(self) -> Bisection:
@@ -72,18 +76,32 @@ class BisectRunner:
 
     def _try(self, release: Release, work: Work) -> None:
         plan = self._prepare(release.version)
+        # A release whose log is not understood is unknown, and the search skips it.
+        request = Request(plan, refuse_logs=system_of(plan).profile().lease is not None)
         while self.bisection.next() is release:
             self._estimate(work, release, plan)
-            started = time.monotonic()
-            self._run(release, plan)
-            self._took_s.append(time.monotonic() - started)
+            missing = self.bisection.runs_per_release - len(release.runs) - len(self._series.running)
+            try:
+                ended = self._series.advance([request] * missing)
+                assert ended is not None
+                ended.result()
+            except BaseException:  # Ctrl-C, too: the other runs belong in the results
+                self._series.stop()
+                raise
+            finally:
+                counted = len(release.runs)
+                self._update()
+            self._took_s.append(ended.took_s)
+            self._log_run(release, is_counted=len(release.runs) > counted)
 
     def _estimate(self, work: Work, release: Release, plan: Plan) -> None:
         """A run takes as long as those before it, and the first one as long as its schedule."""
         runs, (schedule, _) = self.bisection.runs_left(), load_schedule(plan)
         number = f"run {len(release.runs) + 1} of {self.bisection.runs_per_release}"
         work.text = f"trying {release.version}, {number}; up to {plural(runs, 'run')} to go"
-        work.expect(runs * statistics.fmean(self._took_s or [OVERHEAD_S + (schedule.expected_s if schedule else 0.0)]))
+        run_s = statistics.fmean(self._took_s or [OVERHEAD_S + (schedule.expected_s if schedule else 0.0)])
+        self._at_once = max(self._at_once, len(self._series.running) + 1)
+        work.expect(math.ceil(runs / self._at_once) * run_s)
 
     def _prepare(self, version: str) -> Plan:
         """Installs the version if there is a command for that, and returns the plan of its runs."""
@@ -96,23 +114,30 @@ class BisectRunner:
         plan = with_settings(self._plan, self.bisection.installer.install(version), "--install")
         return checks.check(plan.replace(name=version), "--install")
 
-    def _run(self, release: Release, plan: Plan) -> None:
-        # A release whose log is not understood is unknown, and the search skips it.
-        has_lease = system_of(plan).profile().lease is not None
-        try:
-            self._series.run(plan, refuse_logs=has_lease)
-        finally:
-            self._update()
+    def _log_run(self, release: Release, *, is_counted: bool) -> None:
+        if not is_counted:
+            self._log(f"{release.version}: a run was starved, and is repeated")
+            return
         messages = {"broken": f"{self.bisection.promise} is broken", "held": f"{self.bisection.promise} holds"}
         number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
         self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'unknown: {last.summary}')}")
 
+    def _runs_of(self, release: Release) -> Iterator[ReleaseRun]:
+        """Those that count."""
+        repeats = self.bisection.runs_per_release
+        for record in self._series.records:
+            run = _release_run(record, self.bisection.promise)
+            if record.name != release.version or (record.interrupted and run.outcome != "broken"):
+                continue
+            if record.starved and run.outcome != "broken" and repeats:
+                repeats -= 1
+            else:
+                yield run
+
     def _update(self) -> None:
         """Give each release its runs from the series, and write the results so far."""
-        runs = [(record, _release_run(record, self.bisection.promise)) for record in self._series.records]
-        counted = [(record.name, run) for record, run in runs if run.outcome == "broken" or not record.interrupted]
         for release in self.bisection.releases:
-            release.runs = [run for version, run in counted if version == release.version]
+            release.runs = list(self._runs_of(release))
         self._series.publish(FILE, self.bisection.to_dict(), lambda: render(self.bisection))
 
 

@@ -6,7 +6,10 @@
 
 All results are read back from the histories in `runs`. So it does not matter when or how a measurement stopped: the
 next one counts the rounds that exist, and adds the rest.  Only what no history has is taken from `failover.json`: the
-time that was spent, and why a fault cannot be injected.
+time that was spent, why a fault cannot be injected, and how many runs went side by side.
+
+Runs that share the machine lengthen each other's times.  So only different systems go side by side, only if the series
+allows it, and the results say so.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ from onethrone.harness.results import version
 from onethrone.harness.results.folder import RunFolder, check_name
 from onethrone.harness.runs.run_schedule import UnsupportedFaults
 from onethrone.harness.series.record import RunRecord
-from onethrone.harness.series.runner import Series
+from onethrone.harness.series.runner import Ended, Request, Series
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.schedule import load as load_schedule
 
@@ -105,6 +108,9 @@ class Measurement:
         """The rounds of each run that was already read."""
         self._started = time.monotonic()
         self._spent_s = dict(plan.resumed.spent_s if plan.resumed else {})
+        self._running_since: dict[str, float] = {}
+        """By system: when its run in progress started."""
+        self._side_by_side = plan.resumed.side_by_side if plan.resumed else 1
         earlier = plan.resumed.tolerances if plan.resumed else []
         self._impossible = {(tolerance.system, tolerance.fault): tolerance.impossible for tolerance in earlier}
         try:
@@ -125,11 +131,7 @@ class Measurement:
         """
         failover, fruitless = self.result(), 0
         while failover.remaining:
-            for measured in self._plan.systems:
-                if missing := failover.missing(measured.system):
-                    self._run(measured, missing)
-                elif probes := failover.next_probes(measured.system):
-                    self._probe(measured, probes, failover.probing_s(measured.system))
+            self._take_turns(failover)
             before, failover = failover, self.result()
             has_progressed = failover.remaining != before.remaining or failover.tolerances != before.tolerances
             fruitless = 0 if has_progressed else fruitless + 1
@@ -142,34 +144,60 @@ class Measurement:
                 )
         return failover
 
-    def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> None:
+    def _take_turns(self, failover: Failover) -> None:
+        """Give one run to each system that needs one."""
+        requests = self._requests(failover)
+        try:
+            while ended := self._series.advance(requests):
+                self._count(ended)
+        finally:
+            self._series.stop()
+            for system in list(self._running_since):
+                self._add_time(system)
+            self._write()
+
+    def _requests(self, failover: Failover) -> Iterator[Request]:
+        for measured in self._plan.systems:
+            if missing := failover.missing(measured.system):
+                plan, schedule = self._run(measured, missing)
+            elif probes := failover.next_probes(measured.system):
+                plan, schedule = self._probe(measured, probes, failover.probing_s(measured.system))
+            else:
+                continue
+            self._running_since[measured.system] = time.monotonic()
+            self._side_by_side = max(self._side_by_side, len(self._running_since))
+            yield Request(plan, schedule, shown=self._series.pool.size == 1)
+
+    def _run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> tuple[Plan, Schedule]:
         plan, schedule = schedules.run_of(measured.plan, missing, len(self._records(measured)) + 1)
         left = self._time_left(schedule.duration_s / len(schedule.faults))
         self._progress.log(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go; in all, {left}")
-        self._execute(measured, plan, schedule)
+        return plan, schedule
 
-    def _probe(self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float) -> None:
-        plan, schedule = schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
+    def _probe(
+        self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float
+    ) -> tuple[Plan, Schedule]:
         sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
         self._progress.log(f"{measured.system}: trying {sizes}; in all, {self._time_left(0.0)}")
-        try:
-            self._execute(measured, plan, schedule)
-        except UnsupportedFaults as error:
-            for fault, why in error.reasons.items():
-                self._progress.log(f"{measured.system}: {fault} is not measured, because {why}")
-                self._impossible[measured.system, fault] = why
-            self._write()
+        return schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
 
-    def _execute(self, measured: MeasuredSystem, plan: Plan, schedule: Schedule) -> None:
-        started = time.monotonic()
+    def _count(self, ended: Ended) -> None:
+        system = next(each.system for each in self._plan.systems if each.plan.name == ended.request.plan.name)
+        self._add_time(system)
         try:
-            record = self._series.run(plan, schedule, shown=True)
-        finally:
-            spent_s = self._spent_s.get(measured.system, 0.0) + time.monotonic() - started
-            self._spent_s[measured.system] = round(spent_s, 1)
-            self._write()
-        if record.failure:
-            self._progress.log(f"the harness failed in this run: {record.error}")
+            if (record := ended.result()).failure:
+                self._progress.log(f"the harness failed in a run of {system}: {record.error}")
+        except UnsupportedFaults as error:
+            if not set(error.reasons) & set(self._plan.sized_faults):  # a fault that is timed must be possible
+                raise
+            for fault, why in error.reasons.items():
+                self._progress.log(f"{system}: {fault} is not measured, because {why}")
+                self._impossible[system, fault] = why
+        self._write()
+
+    def _add_time(self, system: str) -> None:
+        spent_s = self._spent_s.get(system, 0.0) + time.monotonic() - self._running_since.pop(system)
+        self._spent_s[system] = round(spent_s, 1)
 
     def _time_left(self, planned_round_s: float) -> str:
         """For all systems, at the pace of the rounds so far; before the first one, at the planned pace."""
@@ -228,6 +256,7 @@ class Measurement:
             ],
             budget_s=self._plan.budget_s,
             spent_s=dict(self._spent_s),
+            side_by_side=self._side_by_side,
         )
         return (
             msgspec.structs.replace(failover, compared=self._baseline.compare(failover)) if self._baseline else failover

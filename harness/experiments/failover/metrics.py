@@ -166,6 +166,15 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """For all runs of each system, if there are tolerances to find."""
     spent_s: dict[str, Seconds] = {}
     """By system.  A run during which the command was killed is not included."""
+    side_by_side: int = 1
+    """The most runs that shared the machine."""
+
+    @property
+    def caveat(self) -> str:
+        """A sentence if runs shared the machine; otherwise empty."""
+        if self.side_by_side <= 1:
+            return ""
+        return f"Up to {self.side_by_side} systems ran side by side (--jobs), which may have lengthened these times."
 
     @property
     def valid(self) -> Valid:

@@ -94,7 +94,7 @@ def change(sample: Comparison) -> str:
 
 def table(failover: Failover) -> str:
     """Everything for the terminal."""
-    lines = [headline(failover) + ".", ""]
+    lines = [*filter(None, [headline(failover) + ".", failover.caveat]), ""]
     lines += tolerance_report.lines(failover)
     headings = ("fault", "system", "", "rounds", "min", "median", "90 %", "99 %", "max", "")
     lines += aligned([headings, *_rows(failover)], right=range(3, 9))

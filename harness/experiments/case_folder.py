@@ -1,0 +1,65 @@
+"""The folder of a smallest case on hosts.
+
+    schedule.json   plan.toml    `onethrone run --schedule FOLDER` runs it again
+    test/                        the same as a pytest file (`harness.experiments.pytest_file`)
+    failing                      a link to a run that failed
+"""
+
+from __future__ import annotations
+
+import os
+from functools import lru_cache
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from onethrone.checker.history import HistoryError, read
+from onethrone.checker.schema import InvalidValue
+from onethrone.harness.common import files
+from onethrone.harness.experiments import pytest_file
+from onethrone.harness.plan.file import save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.report.story import NO_STORY, Story, story_of
+from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.shrink_file import Case
+from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.runs.dry_run import describe_fault
+from onethrone.harness.series.runner import with_schedule
+from onethrone.nemesis.schedule import Schedule
+
+PLAN, SCHEDULE, FAILING = "plan.toml", "schedule.json", "failing"
+
+
+def write(case: Case, plan: Plan, schedule: Schedule, search: Path) -> Case:
+    """Write a case's folder below that of its search.  Returns it with its words and its test.  Raises OSError."""
+    folder = search / case.folder
+    folder.mkdir(parents=True, exist_ok=True)
+    files.write_atomically(folder / SCHEDULE, schedule.to_json().encode())
+    save(with_schedule(plan, SCHEDULE), folder / PLAN)
+    (folder / FAILING).unlink(missing_ok=True)
+    (folder / FAILING).symlink_to(os.path.relpath(search / case.run, folder))
+    case = described(case, schedule, search / case.run)
+    _, story = _violation((search / case.run).resolve(), case.promise)
+    with warn_on_error(f"{folder}: the test cannot be written"):
+        case = replace(case, test=str(pytest_file.write(plan, schedule, case, str(story), folder).relative_to(search)))
+    return case
+
+
+def described(case: Case, schedule: Schedule, run: Path) -> Case:
+    """The case with the faults of its schedule, and the damage and the story of its failing run."""
+    damage, story = _violation(run.resolve(), case.promise)
+    explanation = list(filter(None, [story.why, *(line.text for line in story.lines)]))
+    faults = [describe_fault(schedule, fault) for fault in schedule.faults]
+    return replace(case, damage=damage, explanation=explanation, faults=faults)
+
+
+@lru_cache(maxsize=64)
+def _violation(run: Path, promise: str) -> tuple[str, Story]:
+    """The damage and the story of a promise's worst violation; empty if the history cannot be read."""
+    try:
+        verdict = recheck(run)
+        story = story_of(read(run), verdict, promise) or NO_STORY
+    except (HistoryError, InvalidValue):
+        return "", NO_STORY
+    texts = (damage.text for damage in verdict.damage if verdict.worst_first[damage.violation - 1].promise == promise)
+    return next(texts, ""), story
