@@ -21,13 +21,13 @@ KINDS = ("replay", "shrink")
 _NARRATIVE_MAX = 4000
 
 
-def arguments(job: Job, campaign: Path, shrink_s: float) -> list[str]:
-    """The child's arguments for `harness.cli.worker`."""
+def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[str]:
+    """The child's arguments for `harness.cli.worker`.  A shrink gets this many labs, or processes."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
     out, budget = str(shrunk_folder(campaign, job)), f"{shrink_s:g}s"
-    return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", "1", "--json"]
+    return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", str(jobs), "--json"]
 
 
 def shrunk_folder(campaign: Path, job: Job) -> Path:

@@ -1,8 +1,8 @@
 """The folder of a smallest case on hosts.
 
-    schedule.json   plan.toml    `onethrone run --schedule FOLDER` runs it again
-    test/                        the same as a pytest file (`harness.experiments.pytest_file`)
-    failing                      a link to a run that failed
+schedule.json   plan.toml    `onethrone run --schedule FOLDER` runs it again
+test/                        the same as a pytest file (`harness.experiments.pytest_file`)
+failing                      a link to a run that failed
 """
 
 from __future__ import annotations
@@ -40,9 +40,10 @@ def write(case: Case, plan: Plan, schedule: Schedule, search: Path) -> Case:
     (folder / FAILING).symlink_to(os.path.relpath(search / case.run, folder))
     case = described(case, schedule, search / case.run)
     _, story = _violation((search / case.run).resolve(), case.promise)
+    test = ""
     with warn_on_error(f"{folder}: the test cannot be written"):
-        case = replace(case, test=str(pytest_file.write(plan, schedule, case, str(story), folder).relative_to(search)))
-    return case
+        test = str(pytest_file.write(plan, schedule, case, str(story), folder).relative_to(search))
+    return replace(case, test=test)
 
 
 def described(case: Case, schedule: Schedule, run: Path) -> Case:

@@ -116,7 +116,7 @@ class HostSearch:
             )
 
     def run(self) -> bool:
-        """Search until nothing smaller fails, or nothing fails at all.  False if it cannot tell.  Raises HarnessError."""
+        """Search until nothing smaller fails, or nothing at all.  False if it was cut short.  Raises HarnessError."""
         try:
             self._search()
         except BudgetSpent:

@@ -21,6 +21,7 @@ from onethrone.errors import UsageError
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.export.formats import EXPORT_FORMATS
+from onethrone.harness.results import shrink_file
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import KINDS as FAULT_KINDS
@@ -70,7 +71,10 @@ class Run(NamedTuple):
 
     @property
     def folder(self) -> Path:
-        return self.path.with_suffix("")
+        """Of a campaign: a failing run of its smallest case."""
+        if not (small := self.path / "failures/g1/small").is_dir():
+            return self.path.with_suffix("")
+        return shrink_file.failing_run(small) or small
 
 
 def gives_the_verdict(result: CommandResult, run: Run) -> None:
@@ -268,7 +272,7 @@ def test_it_works(kind: str, column: str, make: Callable[[str], Run]) -> None:
 def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
     run = make(kind)
     onethrone("report", run.path).expect(0)  # recordings have none
-    path = run.folder.relative_to(run.home)
+    path = run.path.with_suffix("").relative_to(run.home)
     with serving(run.home) as server:
         assert f"/r/{path}" in get(server, "/").body
         assert get(server, f"/r/{path}/").status == 200

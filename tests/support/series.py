@@ -8,19 +8,45 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from onethrone.checker.results import Reason
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.runs.run import RunOutcome
-from onethrone.harness.series import process
+from onethrone.harness.series import process, runner
 from onethrone.harness.series.child import ChildProcess
 
 
-def run_in_this_process(monkeypatch: pytest.MonkeyPatch, execute: Callable[..., RunOutcome] | None = None) -> None:
-    """Do a child's work at once, through the same files.  `execute` replaces the run itself."""
+def starved(verdict: Verdict) -> Verdict:
+    """The verdict of the same run on a machine that was too busy for one of its promises."""
+    return replace(verdict, unknown=[Reason("starved", "n1 was starved", promise="convergence")])
+
+
+def run_in_this_process(
+    monkeypatch: pytest.MonkeyPatch, execute: Callable[..., RunOutcome] | None = None, polls: int = 0
+) -> list[int]:
+    """Do a child's work at once, through the same files.  `execute` replaces the run itself.
+
+    Each child seems to go on for its first `polls` polls.  The result gets the number of children at each start.
+    """
+    alive: dict[ChildProcess, int] = {}
+    at_once: list[int] = []
+
+    def poll(child: ChildProcess) -> int | None:
+        if left := alive.pop(child, 0):
+            alive[child] = left - 1
+            return None
+        return int(vars(child)["_process"].returncode)
 
     def start(child: ChildProcess, argv: list[str], *_: Any, **__: Any) -> None:
         code = process.main(Path(argv[1]), Path(argv[2]), argv[3])
         vars(child).update(why="", _process=SimpleNamespace(returncode=code))
+        alive[child] = polls
+        at_once.append(len(alive))
 
+    monkeypatch.setattr(runner, "POLL_S", 0.0)
+    monkeypatch.setattr(ChildProcess, "poll", poll)
     monkeypatch.setattr(ChildProcess, "__init__", start)
     if execute is not None:
         monkeypatch.setattr("onethrone.harness.runs.run.execute", execute)
+    return at_once

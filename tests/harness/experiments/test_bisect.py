@@ -20,7 +20,7 @@ from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series.record import Outcome, outcome_of
 from onethrone.nemesis import storm
 from tests.support.paths import HISTORIES
-from tests.support.series import run_in_this_process
+from tests.support.series import run_in_this_process, starved
 
 BROKEN, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
 
@@ -144,6 +144,25 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert result["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2
     assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
+
+
+@pytest.mark.parametrize(("starved_runs", "state", "runs"), [(2, "good", 5), (100, "unknown", 6)])
+def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_it(
+    failed: Path, monkeypatch: pytest.MonkeyPatch, starved_runs: int, state: str, runs: int
+) -> None:
+    tried: list[str] = []
+
+    def execute(plan: Plan, results: Path, *_: object, **__: object) -> RunOutcome:
+        tried.append(plan.name)
+        verdict = check(BROKEN if plan.name == "0.3.14" else HELD)
+        is_starved = tried.count(plan.name) <= starved_runs
+        return RunOutcome(starved(verdict) if is_starved else verdict, create(results, plan.name))
+
+    at_once = run_in_this_process(monkeypatch, execute, polls=10)
+    onethrone(failed, "--versions", "0.3.14,0.3.17", "--jobs", "4", "--results", failed / "results")
+    releases = json.loads((failed / "results/bisect/latest/bisect.json").read_bytes())["releases"]
+    assert [release["state"] for release in releases] == ["bad", state]
+    assert (tried, max(at_once)) == (["0.3.14"] * 3 + ["0.3.17"] * runs, 3)
 
 
 @pytest.mark.slow

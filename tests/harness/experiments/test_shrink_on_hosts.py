@@ -11,8 +11,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from onethrone.checker.verdict import check
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
@@ -29,17 +30,19 @@ from onethrone.harness.shrink import NotReproduced
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 from tests.support.paths import HISTORIES, TESTS
-from tests.support.series import run_in_this_process
+from tests.support.series import run_in_this_process, starved
 
 BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
+VERDICTS = {name: check(history) for name, history in (("broken", BROKEN), ("held", HELD))}
 NO_SUSPECTS = Suspects()
 
 
 @pytest.fixture
 def schedule() -> Schedule:
-    return schedules.load(TESTS / "compat" / "v0_1" / "schedule.json")
+    return replace(schedules.load(TESTS / "compat" / "v0_1" / "schedule.json"), servers=5)
 
 
 class Hosts:
@@ -47,13 +50,18 @@ class Hosts:
 
     def __init__(self, guilty: set[str], turns: Callable[[int], bool] = lambda run: True) -> None:
         self.guilty, self.turns, self.runs = guilty, turns, 0
+        self.schedules: list[Schedule] = []
+        self.at_once: list[int] = []
 
     def execute(self, plan: Plan, results: Path, *_: Any, **__: Any) -> RunOutcome:
         self.runs += 1
-        there = {fault.id for fault in schedules.load(Path(plan.nemesis.schedule)).faults}
-        breaks = self.guilty <= there and self.turns(self.runs)
-        verdict = check(BROKEN if breaks else HELD)
-        return RunOutcome(verdict, folders.create(results, "shrunk"))
+        self.schedules.append(schedules.load(Path(plan.nemesis.schedule)))
+        assert plan.hosts.make == f"lab:{self.schedules[-1].servers}"
+        return RunOutcome(self.judge(self.schedules[-1]), folders.create(results, "shrunk"))
+
+    def judge(self, schedule: Schedule) -> Verdict:
+        breaks = self.guilty <= {fault.id for fault in schedule.faults} and self.turns(self.runs)
+        return VERDICTS["broken" if breaks else "held"]
 
 
 @pytest.fixture
@@ -65,14 +73,15 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
         failures: int = 1,
         budget_s: float = 1000,
         runs_max: int = 1000,
+        jobs: int = 1,
         system: str = "etcd",
         promises: tuple[str, ...] = ("unique-leader",),
         suspects: Suspects = NO_SUSPECTS,
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
-        run_in_this_process(monkeypatch, hosts.execute)
+        hosts.at_once = run_in_this_process(monkeypatch, hosts.execute, polls=10 * (jobs > 1))
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
-        effort = Effort(tries, failures, budget_s, runs_max)
+        effort = Effort(tries, failures, budget_s, runs_max, jobs)
         plan = Plan(system=system, hosts=HostsPlan(make="lab:5"))
         return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, Progress())
 
@@ -118,6 +127,7 @@ def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHost
     result = shrink(Hosts({"f1"}), **budget)
     assert (result.whole, result.runs) == (False, 4)
     assert 1 <= result.faults < 4
+    assert result.case_runs == 3, "it saves runs for a rate"
 
 
 def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callable[..., ShrunkOnHosts]) -> None:
@@ -157,12 +167,10 @@ def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
     assert shrink(hosts, tries=4, failures=2).faults == 1
 
 
-def test_the_rerun_ends_at_the_violation_and_the_suspects_come_next(
-    shrink: Callable[..., ShrunkOnHosts], tmp_path: Path
-) -> None:
+def test_the_suspects_come_before_the_whole_schedule(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:
     suspects = Suspects(frozenset({"f1", "f2", "f3"}), (frozenset({"f1"}), frozenset({"f2"}), frozenset({"f3"})))
-    result = shrink(Hosts({"f2"}), suspects=suspects, runs_max=3)
-    assert (result.faults, result.reproduced, result.reruns, result.whole) == (1, 1, 1, False)
+    result = shrink(Hosts({"f2"}), suspects=suspects, runs_max=2)
+    assert (result.faults, result.reruns, result.whole) == (1, 0, False)
     assert shrink_file.load(tmp_path / "small") == result
     finished = shrink(Hosts({"f2"}), suspects=suspects)
     assert (finished.case_failures, finished.case_runs, finished.whole) == (3, 3, True)
@@ -171,6 +179,68 @@ def test_the_rerun_ends_at_the_violation_and_the_suspects_come_next(
 def test_wrong_suspects_cost_runs_but_not_the_result(shrink: Callable[..., ShrunkOnHosts]) -> None:
     result = shrink(Hosts({"f4"}), suspects=Suspects(frozenset({"f1", "f2"}), (frozenset({"f1"}),)))
     assert (result.faults, result.reproduced, result.reruns) == (1, 1, 3)
+
+
+@pytest.mark.parametrize(("before", "faults"), [(frozenset({"f1"}), 1), (frozenset(), 0)])
+def test_a_run_has_no_faults_only_if_the_violation_came_before_any(
+    shrink: Callable[..., ShrunkOnHosts], before: frozenset[str], faults: int
+) -> None:
+    hosts = Hosts(set())
+    assert shrink(hosts, suspects=Suspects(before)).faults == faults
+    assert min(len(schedule.faults) for schedule in hosts.schedules) == faults
+
+
+@pytest.mark.parametrize(("every", "servers"), [(1, 3), (2, 5)])
+def test_fewer_servers_are_kept_unless_they_fail_less_often(
+    shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, every: int, servers: int
+) -> None:
+    class Flaky(Hosts):
+        def judge(self, schedule: Schedule) -> Verdict:
+            is_lucky = schedule.servers == 3 and (self.schedules.count(schedule) - 1) % every
+            return VERDICTS["held"] if is_lucky else super().judge(schedule)
+
+    result = shrink(Flaky({"f2"}))
+    assert (result.servers, result.case_failures, result.case_runs) == (servers, 3, 3)
+    assert load(tmp_path / "small" / "plan.toml").hosts.make == f"lab:{servers}"
+
+
+def test_the_smallest_case_of_every_broken_promise_is_kept_and_confirmed(
+    shrink: Callable[..., ShrunkOnHosts], tmp_path: Path
+) -> None:
+    lesser = check(HISTORIES / "bad-deaf-leader-stays.jsonl")
+
+    class TwoPromises(Hosts):
+        def judge(self, schedule: Schedule) -> Verdict:
+            ids = {fault.id for fault in schedule.faults}
+            return lesser if "f1" in ids and not self.guilty <= ids else super().judge(schedule)
+
+    result = shrink(TwoPromises({"f1", "f3"}))
+    cases = {case.promise: (len(case.faults), case.failures, case.runs) for case in result.cases}
+    assert list(cases.items()) == [("unique-leader", (2, 3, 3)), ("stepping-down", (1, 3, 3))]
+    for case in (case.below(tmp_path / "small") for case in result.cases):
+        assert len(schedules.load(Path(case.folder, "schedule.json")).faults) == len(case.faults)
+        assert f'PROMISE = "{case.promise}"' in Path(case.test).read_text()
+        assert shrink_file.failing_run(Path(case.folder)) == Path(case.run)
+        assert shrink_file.tests_of(Path(case.run)) == [Path(case.test).parent]
+
+
+def test_tries_and_candidates_go_side_by_side(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    hosts = Hosts({"f3"})
+    result = shrink(hosts, jobs=3)
+    assert (result.faults, result.case_failures, result.whole, max(hosts.at_once)) == (1, 3, True, 3)
+
+
+@pytest.mark.parametrize(("starved_runs", "faults", "whole"), [(2, 1, True), (100, 2, False)])
+def test_a_starved_run_does_not_show_that_a_case_passes(
+    shrink: Callable[..., ShrunkOnHosts], starved_runs: int, faults: int, whole: bool
+) -> None:
+    class Busy(Hosts):
+        def judge(self, schedule: Schedule) -> Verdict:
+            is_starved = len(schedule.faults) == 1 and self.schedules.count(schedule) <= starved_runs
+            return starved(VERDICTS["held"]) if is_starved else super().judge(schedule)
+
+    result = shrink(Busy({"f1"}))
+    assert (result.faults, result.case_failures, result.case_runs, result.whole) == (faults, 3, 3, whole)
 
 
 def test_a_lesser_promise_is_kept_broken_if_the_worst_does_not_come_back(shrink: Callable[..., ShrunkOnHosts]) -> None:
@@ -218,3 +288,18 @@ def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.Cap
     with pytest.raises(SystemExit, match="254"):
         main(["shrink", str(tmp_path), "--failures", "3"])
     assert "--failures 3 needs --tries 3 or more" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("promise", "error"),
+    [("trms", "there is no promise 'trms'"), ("no-crash", "did not break no-crash"), ("terms", "aims at epochs")],
+)
+def test_a_promise_is_known_by_the_word_of_the_report_or_refused_at_once(
+    promise: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def search(plan: Plan, schedule: Schedule, promises: tuple[str, ...], *_: Any) -> None:
+        raise UsageError(f"it aims at {promises[0]}")
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(on_hosts, "shrink_on_hosts", search)
+    assert error in onethrone("shrink", unpack("real-system"), "--promise", promise, "--trust").expect(254).stderr

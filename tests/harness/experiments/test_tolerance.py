@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
 
+from onethrone.harness import UsageError
 from onethrone.harness.cli.failover import _new_plan, _with_search
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover import metrics, report, tolerance_report
@@ -27,7 +27,7 @@ from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.run_schedule import UnsupportedFaults
 from onethrone.harness.series import process
 from onethrone.harness.series.record import RunRecord
-from onethrone.harness.series.runner import Series
+from onethrone.harness.series.runner import Ended, Request, Series
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -123,7 +123,15 @@ class SimulatedSeries(Series):
 
     interrupted_at = 0
 
-    def run(self, plan: Plan, schedule: Schedule | None = None, **_: Any) -> RunRecord:
+    def advance(self, wanted: Iterable[Request] = ()) -> Ended | None:
+        for request in wanted:
+            try:
+                return Ended(request, 0.0, self._simulate(request.plan, request.schedule))
+            except UsageError as error:
+                return Ended(request, 0.0, error)
+        return None
+
+    def _simulate(self, plan: Plan, schedule: Schedule | None) -> RunRecord:
         system = system_of(plan)
         lacking = {backend.name: "its disk is a toy" for backend in KINDS["disk-slow"].backends}
         hosts = {

@@ -35,7 +35,7 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
         "forgot their term",
         "\n1. **",
         "Release 0.3.16 fixes it.",
-        "$ onethrone run --schedule 20261221T073620Z-nightly.zip",
+        "$ onethrone run --schedule pysyncobj-0.3.14-lost-write.zip",
         "### What broke",
         "| Started | 2026-12-21 07:36:20 UTC |",
         '"f":"read-all"',

@@ -17,6 +17,7 @@ from onethrone.harness.results import packed_run as packed
 from tests.support.paths import HISTORIES
 
 HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
+NAME = "onethrone-stale-leader"
 
 
 @pytest.fixture
@@ -64,10 +65,10 @@ def test_a_command_takes_the_file_in_place_of_the_folder(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert onethrone("pack", run) == 0
-    assert capsys.readouterr().out == "20261221T073620Z-nightly.zip\n"
-    assert onethrone("check", "20261221T073620Z-nightly.zip") == 1
-    assert "unpacked into 20261221T073620Z-nightly" in capsys.readouterr().err
-    assert onethrone("check", "20261221T073620Z-nightly.zip") == 1, "and again, from the folder that is there"
+    assert capsys.readouterr().out == f"{NAME}.zip\n"
+    assert onethrone("check", f"{NAME}.zip") == 1
+    assert f"unpacked into {NAME}" in capsys.readouterr().err
+    assert onethrone("check", f"{NAME}.zip") == 1, "and again, from the folder that is there"
     assert capsys.readouterr().err == ""
 
 
@@ -156,6 +157,13 @@ def test_a_hostile_archive_is_refused_in_one_sentence_and_leaves_nothing(
     assert sorted(tmp_path.rglob("*")) == before
 
 
-def test_a_run_that_was_unpacked_keeps_the_name_of_its_pack() -> None:
-    for folder in ("results/toy/20261226T143522Z", "downloads/20261226T143522Z-toy"):
-        assert packed.name_of(Path(folder)) == "20261226T143522Z-toy.zip"
+def test_a_pack_never_takes_the_name_of_another(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    first = packed.pack(run)
+    content = first.read_bytes()
+    assert packed.pack(run) == packed.pack(packed.unpack(first)) == first
+    (run / "n1" / "server.log").write_text("another run\n")
+    assert packed.pack(run).name == f"{NAME}-2.zip"
+    assert first.read_bytes() == content
+    first.unlink()
+    assert packed.pack(run).name == f"{NAME}-2.zip", "the first one's folder is still there"

@@ -20,7 +20,7 @@ from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import runner
 from onethrone.harness.series.child import alive
 from onethrone.harness.series.process import RunProcess
-from onethrone.harness.series.runner import JOURNAL, RUNNING, Series
+from onethrone.harness.series.runner import JOURNAL, RUNNING, Request, Series
 from onethrone.nemesis import storm
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
@@ -30,16 +30,42 @@ from tests.support.series import run_in_this_process
 PLAN = Plan(name="a", hosts=HostsPlan(make="lab:3"))
 
 
-def series_in(folder: Path) -> Series:
-    return Series(folder, "search", Progress(quiet=True))
+def series_in(folder: Path, jobs: int = 1) -> Series:
+    return Series(folder, "search", Progress(quiet=True), jobs=jobs)
 
 
-def ends(monkeypatch: pytest.MonkeyPatch, **how: Any) -> None:
-    """Every run is valid, and ends with these fields of `RunOutcome`."""
+def ends(monkeypatch: pytest.MonkeyPatch, polls: int = 0, **how: Any) -> list[int]:
+    """Every run is valid, and ends with these fields of `RunOutcome`.  See `run_in_this_process`."""
     verdict = check(HISTORIES / "good-run.jsonl")
-    run_in_this_process(
-        monkeypatch, lambda plan, results, *_, **__: RunOutcome(verdict, create(results, plan.name), **how)
+    return run_in_this_process(
+        monkeypatch, lambda plan, results, *_, **__: RunOutcome(verdict, create(results, plan.name), **how), polls
     )
+
+
+@pytest.mark.parametrize(
+    ("hosts", "most"), [(PLAN.hosts, 3), (HostsPlan(names=("a", "b", "c"), allowed=("a", "b", "c")), 1)]
+)
+def test_runs_go_side_by_side_only_on_hosts_that_are_made_for_them(
+    hosts: HostsPlan, most: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    at_once, wanted = ends(monkeypatch, polls=10), iter([Request(PLAN.replace(hosts=hosts))] * 5)
+    with series_in(tmp_path, jobs=3) as series:
+        while series.advance(wanted):
+            pass
+    assert (max(at_once), len({record.run for record in series.records})) == (most, 5)
+
+
+def test_an_error_leaves_no_run_behind_and_none_unrecorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail_after_the_first_run() -> None:
+        with series_in(tmp_path, jobs=2) as series:
+            series.advance([Request(PLAN)] * 2)
+            raise LookupError(len(series.running))
+
+    ends(monkeypatch, polls=10)
+    with pytest.raises(LookupError, match="1"):
+        fail_after_the_first_run()
+    assert len((tmp_path / JOURNAL).read_text().splitlines()) == 2
+    assert not (tmp_path / RUNNING).exists()
 
 
 def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_prints(tmp_path: Path) -> None:
@@ -143,19 +169,24 @@ def test_a_journal_cannot_lead_out_of_its_folder(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=["Ctrl-C", "kill"])
-def test_a_run_stops_with_its_parent_and_the_series_resumes(number: int, tmp_path: Path) -> None:
-    failover = [*ONETHRONE, "failover", "--results", str(tmp_path)]
-    with subprocess.Popen([*failover, "--faults", "kill", "--rounds", "2"]) as parent:
+def test_runs_stop_with_their_parent_and_the_series_resumes(number: int, tmp_path: Path) -> None:
+    failover = [*ONETHRONE, "failover", "--results", str(tmp_path), "--jobs", "2"]
+    systems = ["--system", "onethrone,onethrone/tick_ms=400"]
+
+    def histories() -> list[Path]:
+        return [file for file in tmp_path.glob("failover/2*/runs/*/2*/history.jsonl") if file.stat().st_size]
+
+    with subprocess.Popen([*failover, *systems, "--faults", "kill", "--rounds", "2"]) as parent:
         try:
-            history = until(lambda: next(tmp_path.glob("failover/2*/runs/*/2*/history.jsonl"), None), "a run begins")
-            until(history.read_bytes, "its history begins")
+            until(lambda: len(histories()) == 2, "both histories begin")
         finally:
             parent.send_signal(number)
-    folder = history.parents[3]
+    folder = histories()[0].parents[3]
     assert parent.returncode == (255 if number == signal.SIGINT else -number)
     subprocess.run([*failover, "--resume"], check=True)
     with series_in(folder) as series:
-        assert [record.interrupted for record in series.records][:2] == [True, False]
+        assert [record.interrupted for record in series.records][:3] == [True, True, False]
+    assert "2 systems ran side by side" in (folder / "report.html").read_text()
     assert not alive(folder)
     assert not (folder / RUNNING).exists()
 
