@@ -104,6 +104,9 @@ class HostSearch:
         self._schedules: dict[str, Schedule] = {}
         self._starved: Counter[str] = Counter()
         """By a schedule's JSON: the schedule, and its starved runs in this search."""
+        self._measured: list[shrink_file.Case] = []
+        self._saved: list[shrink_file.Case] = []
+        """The smallest cases as the runs last showed them, and the same as they were written."""
         self._round_s = 0.0
         """How long the latest run took."""
         self._at_once = 1
@@ -343,8 +346,12 @@ class HostSearch:
         aims = [name for name in self._promises if name in smallest]
         halved = [name for name in aims if 2 * len(smallest[name].faults) <= len(self._original.faults)]
         promise = next(iter(halved or aims), self._promises[0])  # see rule 6
-        shutil.rmtree(self._folder / CASES, ignore_errors=True)
-        cases = {name: self._save_case(name, schedule, name == promise) for name, schedule in smallest.items()}
+        measured = [self._measure(name, schedule, name == promise) for name, schedule in smallest.items()]
+        if measured != self._measured:
+            shutil.rmtree(self._folder / CASES, ignore_errors=True)
+            self._saved = [self._write(case, smallest[case.promise]) for case in measured]
+            self._measured = measured
+        cases = {case.promise: case for case in self._saved}
         schedule, case = smallest.get(promise, self._original), cases.get(promise, shrink_file.Case(promise))
         distinct = {rerun.to_json(): rerun for rerun in self._reruns}.values()
         reruns = [broke for rerun in distinct for broke in self._results(rerun, promise)]
@@ -365,16 +372,16 @@ class HostSearch:
             whole=whole,
             interrupted=interrupted,
             damage=case.damage,
-            cases=list(cases.values()),
+            cases=self._saved,
         )
         shrink_file.save(result, self._folder)
         return result
 
-    def _save_case(self, promise: str, schedule: Schedule, is_result: bool) -> shrink_file.Case:
+    def _measure(self, promise: str, schedule: Schedule, is_result: bool) -> shrink_file.Case:
         text, results = schedule.to_json(), self._results(schedule, promise)
         record = next(run for run in self._failing(promise) if run.schedule == text)
         name = re.sub(r"[^\w-]", "_", promise)[:80]  # a journal may come from anybody
-        case = shrink_file.Case(
+        return shrink_file.Case(
             promise,
             servers=schedule.servers,
             runs=len(results),
@@ -382,6 +389,8 @@ class HostSearch:
             folder="." if is_result else f"{CASES}/{name}",
             run=record.run,
         )
+
+    def _write(self, case: shrink_file.Case, schedule: Schedule) -> shrink_file.Case:
         return case_folder.write(case, self._plan_for(schedule), schedule, self._folder)
 
     @property

@@ -227,7 +227,7 @@ class Series:
 
     def _start(self, request: Request) -> None:
         plan = request.plan.replace(name=request.plan.name or system_of(request.plan).profile().name)
-        folder = self._running / str(next(self._numbers))
+        folder, at = self._running / str(next(self._numbers)), time.monotonic()
         display = self._progress if request.shown else Progress(quiet=True)
         try:
             folder.mkdir(parents=True)
@@ -241,7 +241,7 @@ class Series:
             )
         except OSError as error:
             raise self.write_error(error) from None
-        self._started.append(_Started(request, process, folder, time.monotonic()))
+        self._started.append(_Started(request, process, folder, at))
         self.pool.started()
 
     def _finish(self, started: _Started) -> Ended:

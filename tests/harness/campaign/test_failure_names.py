@@ -85,7 +85,7 @@ def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(cam
     (campaign / SMALL / "test/test_it.py").write_text("open('ran', 'w')\n")
     (campaign / SMALL / "test/secret").symlink_to("/etc/passwd")
     pack = onethrone("pack", "g1").expect(0).stdout.strip()
-    assert pack == onethrone("pack", campaign / SMALL).expect(0).stdout.strip() == "usurper-two-leaders.zip"
+    assert pack == onethrone("pack", campaign / SMALL).expect(0).stdout.strip() == "usurper-epoch-reused.zip"
     with zipfile.ZipFile(pack) as archive:
         assert [name for name in archive.namelist() if name.startswith("test/")] == ["test/test_it.py"]
     assert "test/test_it.py is the sender's code" in onethrone("check", pack).expect(1).stderr

@@ -26,6 +26,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.series import runner
 from onethrone.harness.shrink import NotReproduced
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import Fault
@@ -80,7 +81,8 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
         hosts.at_once = run_in_this_process(monkeypatch, hosts.execute, polls=10 * (jobs > 1))
-        monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
+        for module in (on_hosts, runner):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs), sleep=float))
         effort = Effort(tries, failures, budget_s, runs_max, jobs)
         plan = Plan(system=system, hosts=HostsPlan(make="lab:5"))
         return shrink_on_hosts(plan, schedule, promises, suspects, tmp_path / "small", effort, Progress())
@@ -225,9 +227,9 @@ def test_the_smallest_case_of_every_broken_promise_is_kept_and_confirmed(
 
 
 def test_tries_and_candidates_go_side_by_side(shrink: Callable[..., ShrunkOnHosts]) -> None:
-    hosts = Hosts({"f3"})
+    hosts = Hosts({"f1", "f4"})
     result = shrink(hosts, jobs=3)
-    assert (result.faults, result.case_failures, result.whole, max(hosts.at_once)) == (1, 3, True, 3)
+    assert (result.faults, result.case_failures, result.whole, max(hosts.at_once)) == (2, 3, True, 3)
 
 
 @pytest.mark.parametrize(("starved_runs", "faults", "whole"), [(2, 1, True), (100, 2, False)])
