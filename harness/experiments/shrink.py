@@ -265,10 +265,12 @@ class HostSearch:
     def _may_explore(self) -> bool:
         """Whether there is more left than confirming needs: the cases so far, and one that the next run may find.
 
-        Confirming never gets more than half of the budget, since the only case may be as large as the original.
+        Confirming gets at most half of the budget, and none is saved for it while no case is smaller than the original.
         """
+        cases = filter(None, map(self._smallest, self._broken()))
+        has_shrunk = any(len(case.faults) < len(self._original.faults) for case in cases)
         missing = {case.to_json(): CONFIRMATIONS - self._begun(case, promise) for promise, case in self._unconfirmed()}
-        runs = sum(missing.values()) + (CONFIRMATIONS - 1) * bool(self._broken())
+        runs = sum(missing.values()) + CONFIRMATIONS - 1 if has_shrunk else 0
         left_s, left_runs = self._left()
         needed_s = math.ceil(runs / self._at_once) * self._round_s
         return left_s > min(needed_s, self._effort.budget_s / 2) and left_runs > min(runs, self._effort.runs_max // 2)

@@ -121,10 +121,10 @@ def finds_no_difference(result: CommandResult, run: Run) -> None:
 def simulates_it(result: CommandResult, run: Run) -> None:
     """A simulated run comes out the same.  Any other gets a verdict, and so do its faults in other worlds."""
     result.expect(0, 1, 2)
-    if (run.folder / "simulated.json").exists():
-        assert (result.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
-    else:
+    if not (run.folder / "simulated.json").exists():
         assert result.json["seeds"] == 1
+    elif run.kind != "campaign":  # an earlier version simulated its case
+        assert (result.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
     assert (result.code == 1) == (run.code == 1)
 
 
@@ -256,7 +256,7 @@ def command(column: str, run: Run) -> CommandResult:
     arguments = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
         arguments += ["--seeds", "0:1"]
-    if column == "run" and (run.folder / "simulated.json").exists():
+    if column == "run" and (run.folder / "simulated.json").exists() and usual_faults(run.folder):
         arguments += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
     if arguments[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
         arguments += ["--trust", "--yes-i-own-these-hosts"]
