@@ -79,7 +79,7 @@ class RunPath(NamedPath):
 
             name, path = path, failure_names.run_of(path, (ctx and ctx.params.get("results")) or Path("results"))
             click.echo(f"onethrone: {name} stands for {path}", err=True)
-        elif not self._or_search:
+        elif not self._or_search and os.path.isdir(path):
             path = shrink_file.failing_run(path) or path
         if path.suffix == files.PACK_SUFFIX and path.is_file():
             path = _unpacked(path)
