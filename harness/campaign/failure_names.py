@@ -11,6 +11,7 @@ stands for its first failing run.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -71,7 +72,7 @@ def _run(campaign: Path, failure: SystemFailure) -> Path | None:
     return next(filter(None, (files.below(campaign, name) for name in names)), None)
 
 
-def _no_single_failure(campaign: Path, name: str, failures: list[SystemFailure]) -> UsageError:
+def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailure]) -> UsageError:
     if not failures:
         remedy = f"Its runs are in {campaign / 'runs'}."
         return UsageError("this campaign has no failure; give one of its runs", where=str(campaign), remedy=remedy)

@@ -344,7 +344,7 @@ class HostSearch:
 
     def save(self, *, whole: bool = False, interrupted: bool = False) -> ShrunkOnHosts:
         """Save the smallest cases so far, and the result.  Raises OSError."""
-        smallest = {name: case for name in self._broken() if (case := self._smallest(name, confirmed_first=True))}
+        smallest = {name: best for name in self._broken() if (best := self._smallest(name, confirmed_first=True))}
         aims = [name for name in self._promises if name in smallest]
         halved = [name for name in aims if 2 * len(smallest[name].faults) <= len(self._original.faults)]
         promise = next(iter(halved or aims), self._promises[0])  # see rule 6

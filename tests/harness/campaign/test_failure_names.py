@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import failure_names, journal
+from onethrone.harness.campaign import failure_names, follow_up, journal
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.plan import PLAN, read
 from onethrone.harness.campaign.state import CampaignState
@@ -78,6 +78,15 @@ def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> N
         run_of("g3")
     with pytest.raises(UsageError, match="no run of this failure was kept"):
         run_of("g2")
+
+
+def test_a_simulated_shrink_has_one_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    campaign, job = unpack("campaign"), journal.Job("g1-shrink", "shrink", journal.SIMULATOR, group="g1")
+    result = follow_up.result_of(job, campaign, 0, "", campaign / "failures/g1/shrink")
+    (case,) = msgspec.convert(result, FollowUp).cases
+    assert (case.promise, case.servers, case.run) == ("evidence", 3, str(SMALL))
+    assert all([case.damage, case.explanation, (campaign / case.test).is_file()])
 
 
 def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(campaign: Path) -> None:
