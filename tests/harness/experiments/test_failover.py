@@ -379,7 +379,7 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     assert report.table(result).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
 
-    monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round
+    monkeypatch.setattr(Measurement, "_take_turns", lambda *_: None)  # no run adds a round
     with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
         assert Measurement(series, plan, Progress(quiet=True)).run().valid is False
 
