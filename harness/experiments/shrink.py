@@ -219,7 +219,7 @@ class HostSearch:
         if ended is None:
             return False
         record, self._round_s = ended.result(), ended.took_s
-        self._starved[record.schedule] += record.starved
+        self._starved[record.schedule] += record.starved and promise not in record.broken
         self.save()
         self._log(self._describe(record, promise))
         return True
