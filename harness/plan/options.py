@@ -43,6 +43,7 @@ Repeat = Literal["conditions", "times"]
 HealAfter = Annotated[float, Meta(ge=1, le=DAY_S)]
 Latency = Annotated[float, Meta(ge=0.001, le=60)]
 Jitter = Annotated[float, Meta(ge=0, le=60)]
+Speedup = Annotated[float, Meta(ge=1, le=1000)]
 StrPath = str | PathLike[str]
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
@@ -71,6 +72,8 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """For the hosts, injectors and servers to be up."""
     collect_s: UpToADay = 60.0
     """For final reads, stopping, and fetching what the hosts hold."""
+    speedup: Speedup = 1.0
+    """The factor by which the system's timeouts are divided (`harness.plan.speedup`)."""
 
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -108,7 +111,7 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
     """Operations a second, of all clients together.  None: it depends on the clients (`ClientSpec.lightweight`)."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
-    """A worker gives up on an operation without an answer after this long.  None: after 2 s."""
+    """A worker gives up on an operation without an answer after this long.  None: after 2 s; in a fast run, 1 s."""
     client: str | None = None
     """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
 
@@ -202,6 +205,14 @@ class RunOptions(TypedDict, total=False):
             "Default: 60 s, or longer for a system with slow elections (NATS: 300 s).",
             "60s",
             key="time.limit_s",
+        ),
+    ]
+    speedup: Annotated[
+        Speedup,
+        Flag(
+            "Divide the system's timeouts by N, for more elections in the same time. With a run's folder as "
+            "--schedule, its faults are stretched to match. Default: the plan's, or 1.",
+            key="time.speedup",
         ),
     ]
     seed: Annotated[Seed, Flag("Draw the schedule from this seed. Default: a new one.", key="seed")]

@@ -15,11 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
+from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import custom, generator, latency, written_schedule
+from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
 from onethrone.harness.plan.checks import in_every_role
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -381,15 +381,30 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if plan.workload.custom_client:
         value["workload"] = plan.workload.custom_client
     if plan.workload.is_default and profile.clients is not None:
-        value["client_timeout_s"] = plan.workload.deadline_s or CLIENT_TIMEOUT_S
+        value["client_timeout_s"] = speedup.client_timeout_s(plan)
     if not plan.workload.is_default:
         of_clients = client_promises()
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
         value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
         value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
+    value = speedup.with_allowance(value, plan)
     stated = bounds | {"client_timeout_s": plan.workload.deadline_s}
     value = latency.with_latency(value, plan.nemesis, [name for name, bound_s in stated.items() if bound_s])
+    if plan.time.speedup > 1:
+        own = plan.with_key(speedup.KEY, 1.0)
+        value = _with_own_bounds(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
+
+
+def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
+    """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
+    names = ("convergence_s", "stepping_down_s")
+    fast_bounds = {name: fast["bounds"][name] for name in names}
+    bounds = fast["bounds"] | {name: max(fast["bounds"][name], own["bounds"][name]) for name in (*names, "boot_s")}
+    if lease := fast.get("lease"):
+        fast_bounds["takeover_s"] = lease["takeover_s"]
+        fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}
+    return fast | {"speedup": factor, "bounds": bounds, "fast_bounds": fast_bounds, "why": fast["why"] | own["why"]}
 
 
 def _kinds_of(schedule: Schedule) -> list[str]:
