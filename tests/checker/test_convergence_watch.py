@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
 from onethrone.checker.history import encode
+from tests.checker.shared_stories import about, leader_cut_off, led
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
 DETECT_S, STABLE_S, DETECTED_S = 0.6, 0.2, 0.72
@@ -28,27 +27,6 @@ def ending(story: Story, since_s: float, lag_s: float = 0.0, next_s: float = 0.0
             assert [encode(op) for op in story.ops] == before
             return outcome, now_ns / 1e9
     raise AssertionError("the wait never ends")
-
-
-def about(seconds: float) -> Any:
-    return pytest.approx(seconds, abs=0.025)
-
-
-def led(**run: Any) -> Story:
-    story = Story(3, **run)
-    story.elect("n3", epoch=1, at=0.5)
-    return story
-
-
-def leader_cut_off(*, elected_s: float | None = 3.0, steps_down_s: float | None = 2.5, **run: Any) -> Story:
-    """The cut is verified at 2.02 s.  The followers follow the new leader 0.05 s after `elected_s`."""
-    story = led(**run)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0)
-    if steps_down_s is not None:
-        story.state("n3", at=steps_down_s)
-    if elected_s is not None:
-        story.elect("n2", epoch=2, at=elected_s, voters="n1 n2")
-    return story
 
 
 def test_a_leader_that_is_cut_off_is_answered_when_the_others_have_a_new_one_and_keep_it() -> None:

@@ -12,30 +12,9 @@ import pytest
 from onethrone.checker.custom import COUNTED_MAX, NotTested, Violation
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import FIRST_PROCESS
-from onethrone.checker.verdict import Verdict, check
-from tests.checker.story import Story, good
-
-
-def with_put(outcome: str = "fail", **run: Any) -> Story:
-    story = good(**run)
-    story.add(FIRST_PROCESS, "invoke", "own:put", "k", at=2.5, server="n2")
-    story.add(FIRST_PROCESS, outcome, "own:put", "k", at=2.6, server="n2", error="no leader")
-    return story
-
-
-def no_put_fails(ops: Iterable[Op]) -> Iterator[Violation]:
-    """Every put
-    succeeds.
-
-    More.
-    """
-    for op in ops:
-        if op.custom and op.f == "put" and op.type == "fail":
-            yield Violation(f"put {op.value} failed", [op])
-
-
-def judged(story: Story, folder: Path, promise: Callable[..., Any] = no_put_fails) -> Verdict:
-    return check(story.write(folder / "history.jsonl"), promises={"mine": promise})
+from onethrone.checker.verdict import check
+from tests.checker.shared_stories import judged, no_put_fails, with_put
+from tests.checker.story import good
 
 
 def test_own_ops_are_never_taken_for_ours(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,34 +16,18 @@ from onethrone.checker.verdict import check
 from onethrone.harness.results import run_op, verdict_file
 from tests.checker.comparison import GENERATORS, compare_file
 from tests.checker.lease_story import LeaseStory, handover
-from tests.checker.story import Story, cut, good
-from tests.checker.test_convergence_watch import about, leader_cut_off, led
-from tests.checker.test_custom import judged, no_put_fails, with_put
-
-FAST: dict[str, Any] = {
-    "speedup": 10,
-    "bounds": {"convergence_s": 12, "stepping_down_s": 6, "detection_s": 0.2},
-    "fast_bounds": {"convergence_s": 3, "stepping_down_s": 1.5},
-}
-FAST_LEASE = {"speedup": 4, "fast_bounds": {"convergence_s": 5, "stepping_down_s": 5, "takeover_s": 15}}
-
-
-def outage(elected_s: float, steps_down_s: float = 0.3) -> Story:
-    """The leader is cut off at 2 s.  The others elect a new one, and it steps down, this much later."""
-    story = Story(3, **FAST)
-    story.elect("n3", epoch=1, at=0.5)
-    story.create(1, at=1.9)
-    story.phase("majority", at=1.95)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=30.0, hosts=["n3"])
-    story.state("n3", at=2 + steps_down_s)
-    story.elect("n2", epoch=2, at=2 + elected_s, voters="n1 n2")
-    story.phase("everyone", at=29.9)
-    story.follow("n3", "n2", 2, at=30.3)
-    story.phase("end", at=32.0)
-    for host in story.hosts:
-        story.read_all(host, [[1, 1]], at=32.1)
-    story.end(at=33.0)
-    return story
+from tests.checker.shared_stories import (
+    FAST,
+    FAST_LEASE,
+    about,
+    judged,
+    leader_cut_off,
+    led,
+    no_put_fails,
+    outage,
+    with_put,
+)
+from tests.checker.story import Story, good
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.verdict import decide
 from tests.checker.lease_story import handover
+from tests.checker.shared_stories import FAST_LEASE, outage
 from tests.checker.story import Story
-from tests.checker.test_fast_runs import FAST_LEASE, outage
 from tests.harness.campaign.test_repeats import first_run, judged
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
 
