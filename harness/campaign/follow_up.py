@@ -11,20 +11,23 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.campaign.journal import Job
+from onethrone.harness.experiments import case_folder
 from onethrone.harness.results.explanation_file import Explanation
+from onethrone.harness.results.shrink_file import Case
 from onethrone.harness.series.child import exit_reason, json_output
+from onethrone.nemesis import schedule as schedules
 
 KINDS = ("replay", "shrink")
 _NARRATIVE_MAX = 4000
 
 
-def arguments(job: Job, campaign: Path, shrink_s: float) -> list[str]:
-    """The child's arguments for `harness.cli.worker`."""
+def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[str]:
+    """The child's arguments for `harness.cli.worker`.  A shrink gets this many labs, or processes."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
     out, budget = str(shrunk_folder(campaign, job)), f"{shrink_s:g}s"
-    return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", "1", "--json"]
+    return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", str(jobs), "--json"]
 
 
 def shrunk_folder(campaign: Path, job: Job) -> Path:
@@ -48,7 +51,20 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
         if output.get(name):
             path = Path(str(output[name]))
             details[name] = str(path.relative_to(campaign)) if path.is_relative_to(campaign) else str(path)
+    if case := _case(shrunk_folder(campaign, job), output):
+        details["cases"] = [msgspec.to_builtins(case.below(shrunk_folder(Path(), job)))]
     return {"ok": True, "story": str(output.get("story", ""))[:_NARRATIVE_MAX], "why": _explanation(output), **details}
+
+
+def _case(folder: Path, output: dict[str, Any]) -> Case | None:
+    """The case of a simulated shrink, whose folder is its only run; None if that cannot be read."""
+    try:
+        schedule = schedules.load(folder / "schedule.json")
+    except schedules.ScheduleError:
+        return None
+    test, servers = Path(str(output.get("test", ""))).name, output.get("servers", schedule.servers)
+    case = Case(output.get("promise", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
+    return case_folder.described(case, schedule, folder)
 
 
 def _explanation(output: dict[str, Any]) -> list[str]:
