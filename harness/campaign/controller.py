@@ -447,7 +447,8 @@ class Controller:
             budget_s, step = limits.shrink_s, job.kind
             # After its search, `shrink` still has to explain and save the result.
             deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
-        child = ChildProcess(follow_up.arguments(job, self.folder, budget_s), folder, limits.end_s)
+        jobs = None if job.shrinks_on_hosts and not self.plan.hosts.jobs else 1
+        child = ChildProcess(follow_up.arguments(job, self.folder, budget_s, jobs), folder, limits.end_s)
         child.allow(deadline_s, step)
         return child
 
