@@ -20,6 +20,8 @@ The rules:
 5.  An earlier fault may have left a candidate that acts for ever, and so no longer competes.  The scenario of rule 4
     first kills all candidates but the holder, which brings them back into the queue.
 6.  Where a kind is not available, a scenario takes the next one that will do, or leaves the fault out.
+7.  A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) aims at the next of them before every second
+    basic scenario.  Its first pass may then not fit.
 
 Example: the beginning of a schedule for one store and three candidates, with a lease of 4 s.
 
@@ -38,11 +40,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import storm, targets
+from onethrone.nemesis import pairs, storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
 from onethrone.nemesis.limits import NO_LIMITS, Limits
+from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
 from onethrone.nemesis.targets import ACTING, CANDIDATE, STORE, STORE_LEADER, WAITING
@@ -83,6 +86,8 @@ class Roles(NamedTuple):
 
 
 _NEED_THREE_STORES = ("minority", "majority-without-leader")
+_AIMS = {pairs.HOLDER: ACTING, pairs.STANDBY: WAITING, pairs.TAKEOVER: WAITING, pairs.STORE: STORE_LEADER}
+"""The target for each state."""
 _NOUNS = {ACTING: "the holder", STORE: "the store", STORE_LEADER: "the store's leader"}
 
 
@@ -94,6 +99,10 @@ class _Step(NamedTuple):
     length: float = OUTLASTING
     held: bool = False
     calm: float = CALM
+
+
+_SILENCE = _Step(KILL + PAUSE + CUT + REFUSE, ACTING)
+"""What leaves the lease to run out, so that nobody acts for a while."""
 
 
 def default_s(lease_s: float, stores: int = 1) -> float:
@@ -112,6 +121,17 @@ def waiters(roles: Roles, limits: Limits) -> str:
     return "followers" if limits.max_down is None or limits.max_down >= roles.candidates - 1 else WAITING
 
 
+def drawable(roles: Roles) -> list[Pair]:
+    """The pairs at which a storm can aim."""
+    can_depose = any(roles.allow(kind, ACTING) for kind in _SILENCE.kinds)
+    return [
+        Pair(kind, state)
+        for kind in KINDS
+        for state, target in _AIMS.items()
+        if storm.of_one_server(kind) and roles.allow(kind, target) and (can_depose or state != pairs.TAKEOVER)
+    ]
+
+
 def draw(
     seed: int,
     roles: Roles,
@@ -120,6 +140,7 @@ def draw(
     *,
     triggers: float = 0.0,
     events: Sequence[str] = (),
+    prefer: Sequence[str] = (),
     limits: Limits = NO_LIMITS,
 ) -> Schedule:
     """Draw a schedule.
@@ -131,6 +152,7 @@ def draw(
         duration_s: The time limit of the whole schedule.
         triggers: The probability that the second fault of a pair waits for one of the `events`.
         events: The events that the system under test reports.
+        prefer: The pairs to aim at, such as "pause:takeover".  Those that are not `drawable` are ignored.
         limits: The basic scenarios choose faults that can keep to them.  `nemesis.limits.within` enforces them.
 
     Raises:
@@ -144,7 +166,7 @@ def draw(
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
     warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)
-    rounds, end_s = storm.place(drawer.rounds(triggers, events), duration_s - recovery_s, warm_up_s)
+    rounds, end_s = storm.place(drawer.rounds(triggers, events, prefer), duration_s - recovery_s, warm_up_s)
     faults = sorted((fault for round_ in rounds for fault in round_.faults), key=lambda fault: fault.at_s)
     faults += storm.starting_at(end_s, [replace(last, for_s=None)] if last else [])
     majority_at_s = round(end_s + storm.PERMANENT_APART_S, 3)
@@ -246,10 +268,13 @@ class _Drawer:
         self._waiters = waiters(roles, limits)
         self._others = storm.TemplatePool(rng, _other_templates(roles), KINDS)
 
-    def rounds(self, triggers: float, events: Sequence[str]) -> Iterator[Round]:
+    def rounds(self, triggers: float, events: Sequence[str], prefer: Sequence[str]) -> Iterator[Round]:
         """Rounds without end."""
+        aimed = map(self._aimed, itertools.cycle(pairs.among(prefer, drawable(self._roles))))
         for number in itertools.count():
-            for scenario in _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0):
+            scenarios = _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0)
+            for index, scenario in enumerate(scenarios):
+                yield from itertools.islice(aimed, index % 2)
                 faults = [(self.fault_of(step), step.calm) for step in scenario]
                 yield from (self._round([fault], calm) for fault, calm in faults if fault)
             for paired in (False, False, True) * 3:
@@ -264,6 +289,14 @@ class _Drawer:
         shape = "split" if step.target == STORE and self._cut_shape == "isolate" else self._cut_shape
         fault = self._timed(FaultTemplate(kind, step.target, shape if KINDS[kind].shaped else ""), step.length)
         return replace(fault, until=CONVERGED if step.held else "")
+
+    def _aimed(self, pair: Pair) -> Round:
+        template = self._rng.choice(storm.of_one_server(pair.kind))._replace(targets=_AIMS[pair.state])
+        fault = self._timed(template, self._rng.choice((BRIEF, OUTLASTING)))
+        if pair.state == pairs.TAKEOVER and (silence := self.fault_of(_SILENCE)):
+            at_s = round(self._rng.uniform(0.2, 0.8) * self._lease_s, 3)
+            return self._round([silence, replace(fault, at_s=at_s)], CALM)
+        return self._round([fault], CALM)
 
     def _other(self) -> Fault:
         template = self._others.next()

@@ -34,6 +34,9 @@ The rules:
     cannot step down, so this cut makes sure that every run tests `stepping-down`.
 11. A fault that changes data (`Kind.alone`) has a round of its own after a burst.  All of them hit one server, since
     nothing shows when a server has recovered what it lost.  So the others always have a quorum with all their data.
+12. A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) has an *aimed* round before each burst but
+    the first: the leader is deposed, and the next of these pairs are aimed at the election.  The other rounds are
+    drawn as without them.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -48,9 +51,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from onethrone.nemesis import pairs
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, TBF
+from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, STEP_DOWN, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
 
@@ -81,6 +86,10 @@ ISOLATE = FaultTemplate("partition", "", "isolate")
 SHAPES_THAT_WAIT = ("isolate", "deaf", "mute")
 WAIT_MIN_S, WAIT_MAX_S = 0.5, 20.0
 """How long a fault may wait for its event; one with less time than this does not wait for any."""
+AIMED_IN_ROUND = 3
+"""Number of preferred pairs in an aimed round.  More would leave no election to aim at."""
+AIMED_LENGTHS = (0.2, 0.5, DETECTED)
+"""The lengths of aimed faults, as multiples of `detect_s`.  A server may be back within the election, or after it."""
 
 
 def deposing() -> list[FaultTemplate]:
@@ -101,6 +110,42 @@ def permanent() -> list[FaultTemplate]:
 def alone() -> list[FaultTemplate]:
     """The templates of all kinds that damage a server permanently."""
     return _in_order(template for kind in KINDS.values() for template in kind.alone)
+
+
+def of_one_server(kind: str) -> list[FaultTemplate]:
+    """The templates of a kind that can hit any one server at an instant.  Their targets are yet to be chosen."""
+    of_kind = KINDS[kind]
+    templates = [*of_kind.deposing, *of_kind.others] if of_kind.others else []  # the rest are several faults in a row
+    if of_kind.shaped:
+        return [each if each.shape in SHAPES_THAT_WAIT else each._replace(shape="isolate") for each in templates]
+    return [template for template in templates if template.targets in ONE_SERVER]
+
+
+def drawable(kinds: Collection[str]) -> list[Pair]:
+    """The pairs at which a storm of these kinds can aim."""
+    deposers = _deposers(kinds)
+    states = [pairs.LEADER, pairs.FOLLOWER] + [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER] * bool(deposers)
+    states += [pairs.BOOTING] * any(map(_restarts, deposers))
+    return [
+        Pair(kind, state)
+        for kind in kinds
+        for state in states
+        if of_one_server(kind) and (state in (pairs.LEADER, pairs.NEW_LEADER) or not _is_for_leaders(kind))
+    ]
+
+
+def _deposers(kinds: Collection[str]) -> list[FaultTemplate]:
+    """The templates that remove the leader, and disturb nobody else."""
+    return [template._replace(targets="leader") for template in permanent() if template.kind in kinds]
+
+
+def _restarts(template: FaultTemplate) -> bool:
+    return KINDS[template.kind].effect == "down"
+
+
+def _is_for_leaders(kind: str) -> bool:
+    """Whether the kind is a request that only a leader can obey."""
+    return STEP_DOWN in KINDS[kind].backends
 
 
 def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
@@ -160,11 +205,13 @@ class Variety(NamedTuple):
         lasting: The probability that such a fault outlasts its burst.
         triggers: The probability that it waits for one of the `events`.
         events: The events that the system under test reports.
+        prefer: The pairs to aim at, such as "kill:voter".  Those that are not `drawable` are ignored.
     """
 
     lasting: float = 0.0
     triggers: float = 0.0
     events: Sequence[str] = ()
+    prefer: Sequence[str] = ()
 
 
 USUAL_PACE, NO_VARIETY = Pace(), Variety()
@@ -191,7 +238,7 @@ def draw(
         capabilities: What every host can do (`Kind.backends`).
         kinds: The kinds to draw from.  Empty means the `default_kinds` that the hosts support.
         pace: How fast the system is.
-        variety: How often rules 4 and 9 apply.
+        variety: How often rules 4, 9 and 12 apply.
         tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
         isolate_leader: Whether rule 10 applies.  Default: if partitions are among the kinds.
 
@@ -215,6 +262,8 @@ def draw(
     rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), detect_s)
     if variety.triggers and variety.events:
         rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, variety)
+    if variety.prefer:
+        rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, usable, detect_s, variety)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -418,6 +467,35 @@ def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: fl
         return fault
     when = When(rng.choice(events), rng.choice(("", "voter")), after_ms=float(after_ms), within_s=within_s)
     return replace(fault, for_s=for_s, targets=REPORTER, when=when)
+
+
+def _with_aimed(
+    rng: random.Random, rounds: Iterator[Round], usable: Collection[str], detect_s: float, variety: Variety
+) -> Iterator[Round]:
+    """The rounds, and the aimed ones of rule 12."""
+    preferred = pairs.among(variety.prefer, drawable(usable))
+    turns = itertools.cycle(preferred)
+    yield next(rounds)
+    for round_ in rounds:
+        if round_.burst and preferred:
+            chosen = list(itertools.islice(turns, min(AIMED_IN_ROUND, len(preferred))))
+            yield _aimed(rng, chosen, _deposers(usable), detect_s, variety.events)
+        yield round_
+
+
+def _aimed(
+    rng: random.Random, chosen: Sequence[Pair], deposers: list[FaultTemplate], detect_s: float, events: Sequence[str]
+) -> Round:
+    """A round that aims at these pairs."""
+    states, faults, deposed_s = {pair.state for pair in chosen}, [], pairs.ELECTED_BY * detect_s
+    if states - {pairs.LEADER, pairs.FOLLOWER}:
+        deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
+        faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
+    for kind, state in chosen:
+        aim = pairs.aim(rng, state, events, detect_s, deposed_s)
+        template = rng.choice(of_one_server(kind))._replace(targets=aim.targets, low=0.8, high=1)
+        faults.append(replace(_timed(rng, template, aim.at_s, rng.choice(AIMED_LENGTHS) * detect_s), when=aim.when))
+    return Round(faults, GAP * detect_s)
 
 
 def _permanent(

@@ -2,6 +2,7 @@
 
     plan               the campaign's TOML file (`plan_template` has an example)
     rotation           which target, size and fault set a worker runs next
+    preference         which pairs of a fault and a state a run aims at, and whether new ones still come
     forecast           how many runs each target will get, for `--dry-run` and to refuse a night that is too short
     host_check         checks every ensemble of hosts, and that each system starts, before the campaign does
     controller         assigns jobs to workers, and stops children that hang (`harness.series` has the children)

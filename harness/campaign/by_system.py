@@ -26,6 +26,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
+from onethrone.harness.campaign.preference import Growth
 from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals, quantity
 from onethrone.harness.systems.notation import FILE
 
@@ -97,6 +98,8 @@ class SystemResult(NamedTuple):
     outcome: str
     """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
     untestable: Untestable
+    growth: Growth | None = None
+    """Of its coverage on hosts; None if no pair was counted."""
 
     @property
     def rate(self) -> Rate:
@@ -192,7 +195,8 @@ def results(
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable()) if backend == HOSTS else Untestable()
-        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable))
+        growth = totals.pairs[target].growth() if backend == HOSTS else None
+        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, growth))
     order = [*(failure.target for failure in distinct), *labels]
     return sorted(rows, key=lambda row: (_WORDS.index(row.word), order.index(row.target), row.backend))
 

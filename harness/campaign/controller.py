@@ -124,9 +124,8 @@ class Controller:
     def _begin_session(self) -> None:
         """The journal gets what cannot be tested, since only the system knows that, and a report loads none."""
         untestable = forecast.untestable(self.plan)
-        self.state.append(
-            "session", pid=os.getpid(), length_s=self._length_s, untestable=msgspec.to_builtins(untestable)
-        )
+        known = {"untestable": msgspec.to_builtins(untestable), "drawable": forecast.drawable(self.plan)}
+        self.state.append("session", pid=os.getpid(), length_s=self._length_s, **known)
         for target, lacking in untestable.items():
             for line in lacking.reasons:
                 self._log(f"{target}: the campaign cannot test {line}")
@@ -376,6 +375,7 @@ class Controller:
         hosts = hosts_of(plan, job.worker, job.servers)
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
+        run = run.replace(nemesis=msgspec.structs.replace(run.nemesis, prefer=job.prefer or None))
         length_s = self._run_lengths_s[job.target]
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
         return RunProcess(run, folder, folder, deadlines)

@@ -4,7 +4,7 @@ The history is read in order of time, into its timeline and the checker's accoun
 
 *   `faults`      kind -> its target ("leader", "follower", ...) -> how often it was verified;
 *   `refused`     kind -> how often it did not take effect, or was not verified;
-*   `victims`     kind -> the state of a server when the fault hit it -> how often;
+*   `victims`     kind -> the state of a server when the fault took effect (`nemesis.pairs`) -> how often;
 *   `partitions`  shape -> the links that remained, and the leader's side -> how often;
 *   `states`      an abstract state of the whole ensemble -> how often it was entered.
 
@@ -20,13 +20,13 @@ numbers, and quantiles are accurate to 6 %.
 
 In a run with many groups, states and elections are those of the last group that was created before the faults.
 
-Where candidates compete for a lease, a fault's victims are *acting*, *waiting* or *in the store*. An election is a
-takeover by another candidate. It lasts from the fault that cost the old holder its lease to the first act of the new
-one, as in `failover`, so a takeover that no fault explains has no length. There are no partitions or abstract states.
+Where candidates compete for a lease, an election is a takeover by another candidate. It lasts from the fault that cost
+the old holder its lease to the first act of the new one, as in `failover`, so a takeover that no fault explains has no
+length. There are no partitions or abstract states.
 
 Example: `read_history(path)` of a run in which the leader was killed once:
 
-    faults {"kill": {"leader": 1}}, victims {"kill": {"leading broadcast": 1}}
+    faults {"kill": {"leader": 1}}, victims {"kill": {"leader": 1}}
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, Elect
 from onethrone.checker.history import Op, read
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.campaign.journal import Amount, Measure
-from onethrone.harness.common.lease_leaderships import SILENCE_NS
+from onethrone.harness.campaign.victims import CandidateStates, ServerStates
 from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_measured_group
-from onethrone.nemesis import storm
+from onethrone.nemesis import pairs, storm
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import TARGETS
@@ -60,18 +60,6 @@ SLOWEST = 10
 STATES_MAX = 20_000
 """Maximum number of distinct abstract states. Any others are counted together under `MORE`."""
 MORE = "(more)"
-
-VICTIMS = (
-    "LOOKING",
-    *(
-        f"{role} {phase}"
-        for role in ("leading", "following")
-        for phase in ("discovery", "synchronization", "broadcast")
-    ),
-    "paused",
-    "down",
-)
-"""The states in which faults should hit a server. An observer's states are counted only if they occur."""
 
 LINKS, SUBSTITUTE = "links", "a substitute"
 """Stand-ins for a target: the shape needs none; no server matched the target, so another was hit."""
@@ -203,6 +191,11 @@ class Coverage(msgspec.Struct):
                 total.add(times)
         return total
 
+    def pairs(self) -> list[str]:
+        """The pairs of a kind and a state of the election that were met.  A server that is down or paused has none."""
+        met = (pairs.Pair(kind, state) for kind, states in self.victims.items() for state in states)
+        return [str(pair) for pair in met if pair.state in pairs.STATES]
+
     def verified(self) -> int:
         return sum(sum(targets.values()) for targets in self.faults.values())
 
@@ -225,8 +218,9 @@ def of(ops: Iterable[Op]) -> Coverage:
 def of_lease(timeline: Timeline) -> Coverage:
     """The coverage of a run whose candidates compete for a lease."""
     covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
+    states = CandidateStates(timeline)
     for fault in timeline.faults.values():
-        covered.record_fault(fault, (_describe_candidate(timeline, host, fault.since) for host in fault.targets))
+        covered.record_fault(fault, states.met_by(fault))
     for takeover in takeovers_of(timeline):
         if takeover.old_leader != takeover.new_leader and (cause := takeover.blame.disruption):
             covered.record_election(max(0, takeover.until - cause.since) / 1e6, cause.fault.kind, cause.since / 1e9)
@@ -239,10 +233,8 @@ class _CoverageReader:
     def __init__(self) -> None:
         self._coverage = Coverage()
         self._timeline = Timeline()
-        self._servers: dict[str, str] = {}
-        """The state of each server before the op that is being fed."""
-        self._requested: dict[str, tuple[list[str], str]] = {}
-        """Fault -> the states of its victims when it was requested, and the leader's side of a partition."""
+        self._sides: dict[str, str] = {}
+        """Partition -> the leader's side when it was requested."""
         self._after = self._verified = "start"
         self._electing = False
         self._election_after = ""
@@ -255,7 +247,6 @@ class _CoverageReader:
         for event in self._timeline.feed(op):
             if isinstance(event, FaultStep) and event.step != "arm":  # an armed fault only waits for its event
                 self._on_step(event, op.value.get("grudge"), cluster)
-        self._servers = {host: _describe_server(cluster, host) for host in cluster.running}
         if op.process == "nemesis" or op.f in ("state", "started", "stopped"):
             self._count_election(account)
             if (state := self._abstract(cluster)) != self._state:
@@ -263,8 +254,9 @@ class _CoverageReader:
                 self._coverage.enter(state)
 
     def finish(self) -> Coverage:
+        states = ServerStates(self._timeline)
         for fault in self._timeline.faults.values():
-            self._coverage.record_fault(fault, *self._requested.get(fault.id, ([], "")))
+            self._coverage.record_fault(fault, states.met_by(fault), self._sides.get(fault.id, ""))
         self._coverage.epochs = len(self._timeline.leaderships)
         return self._coverage
 
@@ -274,12 +266,9 @@ class _CoverageReader:
         self._after = self._verified if outcome == "fail" else fault.kind if step == "start" else f"{fault.kind} over"
         if outcome == "ok":
             self._verified = self._after
-        if (step, outcome) == ("start", "invoke"):
-            side = ""
-            if isinstance(grudge, dict):
-                drops = {(a, b) for a, others in grudge.items() for b in others}
-                side = f"{links(cluster.voters, drops)}, {self._side(cluster.voters, drops)}"
-            self._requested[fault.id] = ([self._servers[host] for host in fault.targets if host in self._servers], side)
+        if (step, outcome) == ("start", "invoke") and isinstance(grudge, dict):
+            drops = {(a, b) for a, others in grudge.items() for b in others}
+            self._sides[fault.id] = f"{links(cluster.voters, drops)}, {self._side(cluster.voters, drops)}"
 
     def _side(self, voters: Collection[str], drops: set[tuple[str, str]]) -> str:
         """Where the leader is when these links are cut."""
@@ -304,9 +293,9 @@ class _CoverageReader:
         }
         highest = max(epochs.values(), default=0)
         counts: Counts = {}
-        for host, description in self._servers.items():
+        for host in cluster.running:
             behind = min(2, highest - epochs[host]) if host in epochs else 0
-            label = f"{description}{f' -{behind}' if behind > 0 else ''}"
+            label = f"{_describe_server(cluster, host)}{f' -{behind}' if behind > 0 else ''}"
             counts[label] = counts.get(label, 0) + 1
         return f"{', '.join(f'{n} {label}' for label, n in sorted(counts.items()))} | {self._links[1]}"
 
@@ -332,13 +321,6 @@ def _describe_server(cluster: ClusterState, host: str) -> str:
     if state.role == "LOOKING":
         return "LOOKING"
     return f"{state.role.lower()} {state.phase or ''}".rstrip()
-
-
-def _describe_candidate(timeline: Timeline, host: str, time: int) -> str:
-    if host not in timeline.candidates:
-        return "in the store"
-    spans = (span for leadership in timeline.lease_leaderships.of(host) for span in leadership.spans)
-    return "acting" if any(span.since <= time <= span.until + SILENCE_NS for span in spans) else "waiting"
 
 
 # ---- links -----------------------------------------------------------------------------------------------------------
@@ -389,7 +371,9 @@ def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
             faults.setdefault(template.kind, {}).update({"follower": 0} if isolates else {"leader": 0, "follower": 0})
     order = [*TARGETS, LINKS]
     faults = {kind: {target: 0 for target in order if target in faults[kind]} for kind in KINDS if kind in faults}
-    victims = {kind: dict.fromkeys(VICTIMS, 0) for kind in faults}
+    victims: Table = {}
+    for kind, state in storm.drawable(kinds):
+        victims.setdefault(kind, {})[state] = 0
     shapes = list(dict.fromkeys(template.shape for template in templates if _cuts(template.kind)))
     return faults, victims, shapes
 

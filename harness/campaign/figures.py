@@ -15,9 +15,11 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.summary_file import time_of_day
 from onethrone.nemesis.faults import kind_noun
+from onethrone.nemesis.pairs import STATES, Pair
 
 MEDIAN_MIN, P95_MIN = 5, 20
 SLOTS, SLOT_S = 96, 5.0
@@ -79,10 +81,12 @@ class Times(NamedTuple):
 
 
 class Matrix(NamedTuple):
-    """Counts by kind of fault and something else.  It has no empty row or column."""
+    """Counts by kind of fault and something else.  It has no row or column that is empty, and was expected to be."""
 
     columns: list[str]
     rows: dict[str, list[int]]
+    unseen: Collection[tuple[str, str]] = ()
+    """The rows and columns of the empty cells that a storm can aim at."""
 
 
 def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
@@ -156,10 +160,21 @@ def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
     return _matrix((kind, _describe_target(target, words), n) for kind, target, n in cells)
 
 
-def by_state(covered: Coverage, words: Vocabulary) -> Matrix:
-    """The servers that faults hit, by their state at that moment."""
-    cells = ((kind, state, n) for kind, counts in covered.victims.items() for state, n in counts.items())
-    return _matrix((kind, _describe_state(state, words), n) for kind, state, n in cells)
+def by_state(covered: Coverage, drawable: Iterable[str], words: Vocabulary) -> Matrix:
+    """The servers that faults hit, by their state at that moment, and the `drawable` pairs that none met."""
+    cells = dict.fromkeys(map(Pair.parse, drawable), 0)
+    cells |= {Pair(kind, state): n for kind, counts in covered.victims.items() for state, n in counts.items()}
+    named = [(kind, _describe_state(state, words), n) for (kind, state), n in cells.items()]
+    unseen = {(kind_noun(kind), state) for kind, state, n in named if not n}
+    return _matrix(named, [_describe_state(state, words) for state in STATES])._replace(unseen=unseen)
+
+
+def growth_curve(pairs: PairCounts) -> str:
+    """The outline of an SVG path in a square of 100: pairs seen, of those that can be drawn, over the runs."""
+    firsts, drawable = sorted(pairs.first_run.values()), len(pairs.drawable)
+    seen_by_run = {run: seen for seen, run in enumerate(firsts, 1)}
+    steps = (f"H{100 * (run - 1) / pairs.counted:.2f}V{100 - 100 * n / drawable:.2f}" for run, n in seen_by_run.items())
+    return f"M0 100{''.join(steps)}H100"
 
 
 def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
@@ -204,15 +219,19 @@ def _describe_target(target: str, words: Vocabulary) -> str:
 
 
 def _describe_state(state: str, words: Vocabulary) -> str:
-    role = state.partition(" ")[0].upper()
+    if state in STATES:
+        return state.replace("-", " ").replace("leader", words.leader).replace("follower", words.follower)
+    role = state.partition(" ")[0].upper()  # of an earlier version, which counted roles and phases
     if role == "LOOKING":
         return f"without a {words.leader}"
     return words.role(role) if role in ("LEADING", "FOLLOWING") and not words.zab else state
 
 
-def _matrix(cells: Iterable[tuple[str, str, int]]) -> Matrix:
+def _matrix(cells: Iterable[tuple[str, str, int]], first: Iterable[str] = ()) -> Matrix:
+    """The columns are the `first`, then the others by their sums."""
     table: dict[str, Counter[str]] = {}
     for kind, column, count in cells:
         table.setdefault(kind_noun(kind), Counter())[column] += count
-    columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
+    columns = [column for column in first if any(column in counts for counts in table.values())]
+    columns += [column for column, _ in sum(table.values(), Counter()).most_common() if column not in columns]
     return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})

@@ -28,6 +28,7 @@ from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import BACKENDS, KINDS, default_kinds
@@ -154,6 +155,19 @@ def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
     """By target, what its runs on hosts cannot test."""
     targets = (_of_target(plan, target, 0, 0, 0) for target in plan.targets)
     return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
+
+
+def drawable(plan: CampaignPlan) -> dict[str, dict[str, list[str]]]:
+    """By target and fault set, the pairs at which its runs on hosts can aim.  Those with a planted bug count none."""
+    pairs: dict[str, dict[str, list[str]]] = {}
+    for target in plan.targets:
+        if not target.ensemble.bug and (run := plans.any_run(plan, target)):
+            system = system_of(run)
+            rules, value = rules_of(system), run_schedule.run_op_value(run, system, ensemble_of(run))
+            for name, kinds in _fault_sets(plan, target, run)[0].items():
+                of_set = plans.run_plan(plan, run.hosts, target, name, 0, plan.name)
+                pairs.setdefault(target.name, {})[name] = list(map(str, rules.drawable(of_set, kinds, value)))
+    return pairs
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

@@ -6,7 +6,7 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (how long it intends to run)
+`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `drawable`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, `pid`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
@@ -90,6 +90,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The batch is a guided search."""
     repeats: str = ""
     """The id of the run that this one repeats, because its hosts made it unknown."""
+    prefer: tuple[str, ...] = ()
+    """The pairs at which a run on hosts aims (`harness.campaign.preference`)."""
 
     @property
     def is_run(self) -> bool:

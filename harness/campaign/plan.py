@@ -257,7 +257,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         default_factory=lambda: {
             "all": (),
             "crashes": ("kill", "stop", "host-kill", "pause"),
-            "network": ("partition", "flap", "loss", "rate", "slow"),
+            "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
             "time": ("clock", "pause", "kill"),
         }
     )
@@ -434,11 +434,17 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         reasons |= checks.in_every_role(
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
-        if system.profile().lease and plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS).items():
+        if system.profile().lease and _has_default_fault_sets(plan):
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
     return reasons
+
+
+def _has_default_fault_sets(plan: CampaignPlan) -> bool:
+    """Those of an earlier version count, so that its campaign is resumed with the same faults."""
+    earlier = ("network", ("partition", "flap", "loss", "rate", "slow"))
+    return plan.fault_sets.items() <= {*(CampaignPlan().fault_sets | REFUSALS).items(), earlier}
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:

@@ -82,7 +82,7 @@ limit_s = 60.0                # simulated seconds of a random seed's run
 [fault_sets]                  # the kinds of fault to draw (docs/faults.md)
 all = []                      # every kind that the hosts can do
 crashes = ["kill", "stop", "host-kill", "pause"]
-network = ["partition", "flap", "loss", "rate", "slow"]
+network = ["partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"]
 time = ["clock", "pause", "kill"]
 
 [[targets]]                   # a system under test; each run takes one target, one size, one fault set

@@ -16,6 +16,7 @@ from onethrone.harness.campaign import failure_details, figures, host_run, junit
 from onethrone.harness.campaign.by_system import WHERE, SystemResult
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import HOSTS
+from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.campaign.results import CampaignResults, read
 from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.campaign.totals import TIME_UP
@@ -44,6 +45,7 @@ class SystemView(NamedTuple):
     slowest: list[dict[str, Any]]
     by_target: figures.Matrix
     by_state: figures.Matrix
+    growth_curve: str
     untried: list[str]
     longest_runs: dict[str, str]
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
@@ -86,6 +88,7 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
     campaign, plan, verdict = results.folder, results.plan, results.verdict
     total = results.outcomes.of(system.backend, system.target)
     covered, words = total.coverage, total.words
+    pairs = results.totals.pairs[system.target] if system.growth else PairCounts()
     cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if failure.target == system.target)
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
@@ -105,7 +108,8 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         figures.elections(covered),
         slowest[:SLOWEST],
         figures.by_target(covered, words),
-        figures.by_state(covered, words),
+        figures.by_state(covered, pairs.drawable, words),
+        figures.growth_curve(pairs),
         figures.untried(covered, [kind for kind in kinds if kind not in system.untestable.faults], words),
         _longest_runs(results, system),
         failure_details.kept(campaign, system.counts.limited.folder),

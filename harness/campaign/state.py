@@ -144,6 +144,7 @@ class CampaignState:
         job.system, job.bug = target.system_name, target.ensemble.bug
         if kind == "hosts":
             job.seed = plan.seed + count
+            job.prefer = () if canary else tuple(totals.pairs[job.target].rarest(job.fault_set, job.seed))
         else:
             rounds = totals.assigned.get(worker, 0) // len(combinations(plan, worker))
             job.seed, job.seeds = plan.seed + totals.seeds, min(plan.simulator.batch, FIRST_BATCH << rounds)

@@ -71,6 +71,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
 
 def system_fields(system: SystemResult) -> dict[str, Any]:
     """A system's result, as `summary.json` and the webhook have it."""
+    growth = system.growth
     return {
         "system": system.name,
         "target": system.target,
@@ -81,6 +82,7 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
+        **({"coverage": msgspec.structs.asdict(growth) | {"sentence": growth.sentence}} if growth else {}),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
         **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
         **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),

@@ -6,6 +6,7 @@ totals into a verdict.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
@@ -17,6 +18,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
+from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -43,6 +45,8 @@ class RunCounts(Tally):
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    pairs: list[str] | None = None
+    """Of a run on hosts: those that it met (`PairCounts.worth_recording`).  None if they were not counted."""
 
     def add(self, other: Self) -> None:
         self.harness += other.harness
@@ -193,6 +197,7 @@ class _EntryFields(msgspec.Struct):
     bytes: Measure = 0
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
+    drawable: dict[str, dict[str, list[str]]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -214,6 +219,8 @@ class Totals:
         """Target -> the system of its latest run on hosts, with its version."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
+        self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
+        """By target."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -250,6 +257,8 @@ class Totals:
         if kind == "session":
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
+            for target, by_fault_set in entry.get("drawable", {}).items():
+                self.pairs[target].by_fault_set = by_fault_set
             self.stop_reason = None
             self.started_at = self.started_at or at
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
@@ -302,6 +311,8 @@ class Totals:
             if not job.canary and not job.repeats:
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
+                if job.kind == "hosts":
+                    self.pairs[job.target].plan(job.prefer)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
@@ -321,6 +332,8 @@ class Totals:
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
+        if runs.pairs is not None:
+            self.pairs[job.target].count(runs.pairs)
         if runs.repeat:
             self.repeats[job.id] = RepeatedRun(job, runs)
         elif job.repeats and not runs.aborted:
@@ -359,6 +372,8 @@ class Totals:
         if job.canary:
             return runs
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        if job.kind == "hosts" and outcome.coverage.faults:
+            runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
         for failure in outcome.failures:
             key = failure.signature.key
             if key not in self.groups and key not in {new.signature.key for new in runs.new}:

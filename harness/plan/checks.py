@@ -23,6 +23,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, registry
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
+from onethrone.nemesis import pairs
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
@@ -54,6 +55,7 @@ def problems(plan: Plan) -> list[Problem]:
         if kind not in KINDS
     ]
     result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
+    result += [Problem("nemesis", "prefer", why) for why in map(pairs.problem, plan.nemesis.prefer or ()) if why]
     result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
     result += conformance.limit_problems(plan.known_limits)
     try:

@@ -240,9 +240,10 @@ def test_a_finished_campaign_of_0_1_is_tallied_and_reported_as_it_was(tmp_path: 
     assert now["coverage_points"] == then["marks"]
     for backend, counts in then["runs"].items():
         assert now["runs"][backend] == {key.replace("cut", "aborted"): count for key, count in counts.items()}
-    for name in ("faults_by_kind", "victims"):  # there are more kinds and targets now
-        for kind, found in then[name].items():
-            assert found.items() <= now[name][kind].items(), (name, kind)
+    for name in ("faults_by_kind", "victims"):  # there are more kinds and targets now, and other states
+        for kind, cells in then[name].items():
+            counted = {column: cell for column, cell in cells.items() if cell and cell["both"]}
+            assert counted.items() <= now[name][kind].items(), (name, kind)
     kept = ("id", "promise", "bug", "servers", "seed", "runs", "first")
     assert [[group[key] for key in kept] for group in now["groups"]] == [
         [group[key] for key in kept] for group in then["groups"]

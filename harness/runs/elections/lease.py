@@ -24,6 +24,7 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
 
 CATCH_UP_S = 10.0
@@ -41,9 +42,27 @@ class LeaseRules:
     def draw(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
+        storm.check_kinds(plan.nemesis.kinds, BACKENDS)
+        return lease_storm.draw(
+            run["seed"],
+            self._roles(plan, capabilities, run),
+            self._lease.duration_s,
+            time_limit_s(plan, self._system),
+            triggers=plan.nemesis.triggers,
+            events=tuple(events_of(plan, self._system)),
+            prefer=plan.nemesis.prefer or (),
+            limits=limits,
+        )
+
+    def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
+        roles = self._roles(plan, dict.fromkeys(run["ensemble"], BACKENDS), run)
+        return [pair for pair in lease_storm.drawable(roles) if pair.kind in kinds]
+
+    def _roles(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> lease_storm.Roles:
         """A kind is drawn for the store or for the candidates if all hosts of that role can do it."""
         system, asked_for = self._system, plan.nemesis.kinds
-        storm.check_kinds(asked_for, BACKENDS)
 
         def can_do(host: str, kind: str) -> bool:
             return KINDS[kind].works_with(capabilities[host]) and kind not in system.server(host).unsupported_faults
@@ -56,15 +75,7 @@ class LeaseRules:
         run_op = msgspec.convert(run, RunOp)
         stores, candidates = run_op.voters, run_op.candidates
         of_stores, of_candidates = kinds_of(stores, Draw.STORES), kinds_of(candidates, Draw.CANDIDATES)
-        return lease_storm.draw(
-            run["seed"],
-            lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates),
-            self._lease.duration_s,
-            time_limit_s(plan, system),
-            triggers=plan.nemesis.triggers,
-            events=tuple(events_of(plan, system)),
-            limits=limits,
-        )
+        return lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates)
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """None are known before the run.  The verdict says if no fault outlasted the lease."""

@@ -21,8 +21,9 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.storm import Variety
+from onethrone.nemesis.storm import Variety, drawable
 from onethrone.nemesis.targets import ClusterView
 
 REPORT_LAG_S = 0.15
@@ -54,9 +55,14 @@ class ServerRules:
             cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
             typical_boot_s=profile.timing.typical_boot_s,
             restart_s=profile.timing.restart_s,
-            variety=Variety(triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system))),
+            variety=Variety(
+                triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system)), prefer=plan.nemesis.prefer or ()
+            ),
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
         )
+
+    def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
+        return drawable(kinds)
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         yield from _short_phases(schedule, run)

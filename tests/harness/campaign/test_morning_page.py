@@ -178,7 +178,7 @@ def test_nothing_that_came_from_a_host_is_markup(page: Page) -> None:
 def test_coverage_shows_what_came_and_what_never_did(page: Page) -> None:
     folded = page.locator("#coverage details").first
     folded.locator("summary").click()
-    expect(folded.locator("table.cells").first.locator("tbody tr")).to_have_text(["kill1\u202f204"])
+    expect(folded.locator("table.cells").last.locator("tbody tr")).to_have_text(["kill1\u202f204"])
     expect(folded.locator(".untried")).to_contain_text("majorities-ring")
     expect(page.locator("#elections table").first).to_contain_text("4.00 s")
     expect(page.locator("#elections circle").first).to_be_visible()

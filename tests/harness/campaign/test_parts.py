@@ -69,8 +69,48 @@ def killed() -> Story:
 def test_a_fault_is_counted_by_its_word_and_by_the_state_that_its_victim_was_in(killed: Story, tmp_path: Path) -> None:
     result = read(killed, tmp_path)
     assert result.faults == {"kill": {"leader": 1}}
-    assert result.victims == {"kill": {"leading broadcast": 1}}
+    assert result.victims == {"kill": {"leader": 1}}
     assert result.epochs == 2
+
+
+@pytest.mark.parametrize(
+    ("host", "at", "state"),
+    [
+        ("n1", 0.3, "booting"),
+        ("n1", 2.1, "follower"),
+        ("n3", 2.1, "down"),
+        ("n2", 2.5, "candidate"),
+        ("n2", 2.76, "new-leader"),
+        ("n2", 2.85, "new-leader"),
+        ("n1", 2.85, "voter"),
+        ("n2", 4.0, "leader"),
+        ("n1", 4.0, "follower"),
+        ("n3", 5.3, "booting"),
+        ("n3", 5.6, "follower"),
+    ],
+)
+def test_a_fault_meets_the_state_of_the_election_at_its_instant(
+    host: str, at: float, state: str, killed: Story, tmp_path: Path
+) -> None:
+    killed.started("n3", at=5.1)
+    killed.state("n3", at=5.2)
+    killed.follow("n3", "n2", 2, at=5.5)
+    hit(killed, "pause", host, at=at, until=at + 0.02, effects=[{"paused": [host]}])
+    assert read(killed, tmp_path).victims["pause"] == {state: 1}
+
+
+@pytest.mark.parametrize(
+    ("of_n1", "of_n2"),
+    [({}, {"candidate_epoch": 2}), ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 2, "to": 2}})],
+)
+def test_of_two_servers_without_a_leader_the_one_that_asks_for_votes_is_the_candidate(
+    of_n1: dict[str, Any], of_n2: dict[str, Any], killed: Story, tmp_path: Path
+) -> None:
+    killed.state("n1", at=2.3, **of_n1)
+    killed.state("n2", at=2.3, **of_n2)
+    hit(killed, "clock", "n1", at=2.4, until=2.5, effects=[])
+    hit(killed, "clock", "n2", at=2.6, until=2.7, effects=[])
+    assert list(read(killed, tmp_path).victims["clock"]) == ["voter", "candidate"]
 
 
 def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed: Story, tmp_path: Path) -> None:
@@ -121,12 +161,12 @@ def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
 
 
 def test_what_was_never_reached_is_listed() -> None:
-    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"LOOKING": 1}})
+    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"candidate": 1}})
     never = coverage.unreached(result, ["kill", "partition"])
     assert "kill of leader" not in never["faults"]
     assert "kill of all" in never["faults"]
-    assert "kill while LOOKING" not in never["victims"]
-    assert "kill while leading discovery" in never["victims"]
+    assert "kill while candidate" not in never["victims"]
+    assert "kill while new-leader" in never["victims"]
     assert "isolate" in never["partitions"]
     assert not any("pause" in text for text in never["faults"])
 

@@ -90,7 +90,7 @@ def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder:
 def test_what_was_covered_is_counted_and_what_was_not_is_listed(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["faults_by_kind"]["kill"]["leader"]["simulator"] > 0
-    assert result["victims"]["kill"]["leading broadcast"]["simulator"] > 0
+    assert result["victims"]["kill"]["leader"]["simulator"] > 0
     assert result["states_seen"] > 20
     assert set(result["faults_by_kind"]) == {"kill", "stop", "host-kill", "pause"}
     assert result["never_reached"]["coverage_points"]
