@@ -41,7 +41,7 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.kinds.interface import When
+from onethrone.nemesis.kinds.interface import When, log_uniform
 from onethrone.nemesis.targets import REPORTER
 
 LEADER, NEW_LEADER, FOLLOWER = "leader", "new-leader", "follower"
@@ -59,6 +59,8 @@ ELECTED_BY = 1.5
 ARMED_S = 0.05
 """Seconds that hosts get to begin watching for an event, before the fault that causes it."""
 WITHIN_MAX_S = 20.0
+BOOT_MS = (2, 500)
+"""The range of times after its start at which a server is hit.  Nothing says how long a system takes to boot."""
 
 
 class Pair(NamedTuple):
@@ -102,7 +104,7 @@ def aim(rng: random.Random, state: str, events: Collection[str], detect_s: float
     if state in (LEADER, FOLLOWER):
         return Aim(state, 0.0)
     if state == BOOTING:
-        return Aim("previous-leader", round(ARMED_S + deposed_s + 0.3 * rng.random() ** 2 + 0.01, 3))
+        return Aim("previous-leader", round(ARMED_S + deposed_s + log_uniform(rng, *BOOT_MS) / 1000, 3))
     for event, watched, targets in _TRIGGERS[state]:
         if event in events:
             within_s = round(min(WITHIN_MAX_S, 2 * ARMED_S + ELECTED_BY * detect_s), 3)

@@ -3,7 +3,8 @@
 The rules:
 
 1.  A fault meets the state of each server that it was aimed at, or else of each of its hosts.
-2.  The instant is when its first host began to apply it.  What it caused comes later.
+2.  The instant is when its first host began to apply it.  What it caused comes later, and the event that it
+    waited for earlier.
 3.  A server that is down or paused takes no part in an election.  It is counted as `DOWN` or `PAUSED`.
 
 Example: n1 asks for votes at 2.00 s, and wins at 2.01 s.  If it notices a silence of 1 s, then a kill meets a
@@ -52,8 +53,15 @@ class ServerStates(_States):
 
     def met_by(self, fault: InjectedFault) -> list[str]:
         """The state of each server that the fault hit."""
-        time = fault.took_effect - 1
-        return [self._absence(host, time) or self._state(host, time) for host in fault.targets]
+        before = fault.took_effect - 1
+        return [self._absence(host, before) or self._state(host, self._instant(host, fault)) for host in fault.targets]
+
+    def _instant(self, host: str, fault: InjectedFault) -> int:
+        """Rule 2.  The start of a fault that waited is dated back by the error of its host's clock."""
+        since = fault.took_effect
+        later = self._timeline.between(host, since, fault.started or since) if fault.trigger else ()
+        times = (each.time for each in later if each.is_report and each.time - 2 * each.time_error <= since)
+        return max(times, default=since - 1)
 
     def _state(self, host: str, time: int) -> str:
         report = self._timeline.state_at(host, time)
@@ -76,11 +84,14 @@ class ServerStates(_States):
         return False
 
     def _asks_for_votes(self, report: Transition) -> bool:
-        """In a system that reports neither votes nor candidacies, every server without a leader does."""
+        """Unless the system reports candidacies, a server does if it has not voted for another in this election."""
         if self._names_candidates:
             return report.candidate_epoch is not None
         server = self._timeline.run.ensemble.get(report.host) if self._timeline.run else None
-        return report.granted is None or server is None or report.granted.to == server.sid
+        if report.granted is None or server is None or report.granted.to == server.sid:
+            return True
+        earlier = (each for each in self._timeline.leaderships if each.since <= report.time)
+        return any((each.epoch or 0) >= report.granted.epoch for each in earlier)
 
 
 class CandidateStates(_States):

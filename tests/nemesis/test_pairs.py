@@ -41,6 +41,14 @@ def test_a_preference_adds_rounds_and_leaves_the_others_as_they_are() -> None:
     assert {(fault.kind, fault.when.event) for fault in added if fault.when} == {("pause", "vote granted")}
 
 
+def test_a_fault_that_prefers_a_booting_server_hits_the_old_leader_just_after_its_restart() -> None:
+    plain = untimed(drawn())
+    added = (fault for fault in drawn("pause:booting").faults if replace(fault, id="", at_s=0.0) not in plain)
+    kill, pause = next(added), next(added)
+    assert (kill.kind, kill.targets, pause.kind, pause.targets) == ("kill", "leader", "pause", "previous-leader")
+    assert 0 < pause.at_s - kill.at_s - (kill.for_s or 0) <= 0.501
+
+
 def test_pairs_that_these_kinds_cannot_reach_are_ignored() -> None:
     kinds = ("loss", "step-down")
     assert list(map(str, storm.drawable(kinds))) == ["loss:leader", "loss:follower", "step-down:leader"]

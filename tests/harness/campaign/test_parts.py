@@ -81,8 +81,8 @@ def test_a_fault_is_counted_by_its_word_and_by_the_state_that_its_victim_was_in(
         ("n3", 2.1, "down"),
         ("n2", 2.5, "candidate"),
         ("n2", 2.76, "new-leader"),
-        ("n2", 2.85, "new-leader"),
-        ("n1", 2.85, "voter"),
+        ("n2", 2.8, "new-leader"),
+        ("n1", 2.81, "voter"),
         ("n2", 4.0, "leader"),
         ("n1", 4.0, "follower"),
         ("n3", 5.3, "booting"),
@@ -101,7 +101,11 @@ def test_a_fault_meets_the_state_of_the_election_at_its_instant(
 
 @pytest.mark.parametrize(
     ("of_n1", "of_n2"),
-    [({}, {"candidate_epoch": 2}), ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 2, "to": 2}})],
+    [
+        ({}, {"candidate_epoch": 2}),
+        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 1, "to": 3}}),
+        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 2, "to": 2}}),
+    ],
 )
 def test_of_two_servers_without_a_leader_the_one_that_asks_for_votes_is_the_candidate(
     of_n1: dict[str, Any], of_n2: dict[str, Any], killed: Story, tmp_path: Path

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -101,17 +102,13 @@ def test_a_lease_has_its_own_states_and_a_planted_bug_has_no_pairs() -> None:
     assert {pairs.Pair.parse(pair).state for pair in drawable["lease"]["crashes"]} == set(pairs.LEASE_STATES)
 
 
-@pytest.mark.parametrize("state", [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER, pairs.BOOTING])
-def test_a_storm_that_prefers_a_rare_pair_meets_it_more_often(state: str) -> None:
-    def times_met(*prefer: str) -> int:
-        total, variety = Coverage(), storm.Variety(events=tuple(EVENT_LINES), prefer=prefer)
-        for seed in range(2):
-            run = run_value(seed, 5, "", SimulatorSettings())
-            schedule = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", "flap"], variety=variety)
-            total.add(coverage.of(simulate(seed, schedule=schedule, parameters=SimulationParameters()).ops))
-        return total.victims["flap"].get(state, 0)
-
-    assert times_met(f"flap:{state}") >= times_met() + 3
+@pytest.mark.parametrize("state", [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER])
+def test_a_fault_that_is_aimed_at_a_state_of_an_election_meets_it(state: str) -> None:
+    run, variety = run_value(0, 5, "", SimulatorSettings()), storm.Variety(0, 0, tuple(EVENT_LINES), [f"flap:{state}"])
+    drawn = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", "flap"], variety=variety)
+    aimed = [fault for pair in pairwise(drawn.faults) if pair[0].when for fault in pair]  # each with its kill
+    covered = coverage.of(simulate(0, schedule=drawn.only(aimed[:6]), parameters=SimulationParameters()).ops)
+    assert covered.victims["flap"] == {state: 3}
 
 
 # ---- the morning -----------------------------------------------------------------------------------------------------
