@@ -1,4 +1,4 @@
-"""Judges a run on hosts after it has exited, and compacts its folder if it passed."""
+"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.fast_runs import UNCONFIRMED
 from onethrone.checker.history import HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
@@ -21,12 +23,15 @@ from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.series import pool
 from onethrone.harness.series.child import json_output
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
 """The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
 
-HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
+ATTEMPTS_MAX = 3
+"""Maximum number of runs of a seed whose hosts make it unknown.  A night has thousands, and one unknown spoils it."""
+HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Codes of the reasons for which a run's hosts make it unknown."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "too-few-acts"})
 """Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
@@ -67,7 +72,8 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
             _count(verdict, plan, job, ending, problem, outcome)
             _add_extras(run, verdict, job, outcome)
     by_hosts = (hosts_failed or bool(codes & HOST_REASONS)) and not codes & SYSTEM_REASONS
-    outcome.repeat = by_hosts and bool(outcome.unknown) and not (job.repeats or job.canary)
+    outcome.repeat = by_hosts and bool(outcome.unknown) and not job.canary and job.attempt < ATTEMPTS_MAX
+    outcome.starved = pool.starved(codes)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
 
@@ -84,12 +90,15 @@ def _count(
     if not job.bug:
         outcome.longest = verdict.longest
     outcome.limited = Limited.of(verdict, outcome.folder)
+    outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
     outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
         failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
         failure.folder = outcome.folder
         outcome.failed(failure)
+    elif complete and {reason.code for reason in verdict.unknown} == {UNCONFIRMED}:
+        outcome.unknown, outcome.unconfirmed = 0, 1
     elif complete and verdict.valid == "unknown":
         outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
     if ending in ("failed", "late"):
@@ -97,7 +106,7 @@ def _count(
 
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> None:
-    """Add the coverage, write a missing report, and compact a passing run.  No error here changes the verdict."""
+    """Add the coverage, write the report, and compact a passing run.  No error here changes the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
     with warn_on_error(f"{run}: its coverage cannot be counted"):
@@ -106,12 +115,12 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
-    if not (run / "report.html").exists():
+    if not (run / "results.json").exists():
         with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
-        report_run(run, verdict)
-    if outcome.valid and not job.bug and not outcome.reported_errors:
-        report_run(run, verdict, link_logs=False)
+    passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
+    report_run(run, verdict, link_logs=not passed)
+    if passed:
         with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)
 

@@ -64,6 +64,7 @@ fail_on_reported_errors = false  # true: errors that the servers report make the
 
 [hosts]                       # runs on hosts
 ensembles = ["lab:5"]         # side by side: "lab:N" makes N hosts here, "n1,n2,n3" are your own; []: no runs on hosts
+# jobs = 4                    # labs side by side; by default, as many as this machine carries
 ssh_config = ""               # the OpenSSH config for your own hosts
 allowed = []                  # your own hosts that faults may hit: all that "ensembles" names, or nothing runs there
 never = []                    # of these, hosts on which no fault does anything
@@ -118,6 +119,7 @@ max_notification_interval_ms = 1000
 
 [time]                        # of a run on hosts
 # limit_s = 60.0              # warm-up, faults and recovery; by default 60, or what the system's bounds need
+# speedup = 10                # of each target's fast twin; 1: no twins; by default, what each system allows
 start_s = 60.0
 collect_s = 60.0
 

@@ -27,7 +27,7 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
     """A line for each system, such as "etcd 3.4.23: 12 valid, 1 invalid (running h00014)"."""
     names, lines = by_system.names(plan, totals), []
     for (backend, target), counts in sorted(by_system.counts(plan, totals).items(), key=lambda item: item[0][::-1]):
-        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown")}
+        numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown", "unconfirmed")}
         verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
         doing = ", ".join(dict.fromkeys(_activities(totals, backend, target)))
         name = f"{names[target]}, simulated" if backend == SIMULATOR else names[target]
@@ -37,9 +37,13 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
 
 
 def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
-    for job in (pending.job for pending in totals.pending.values() if pending.started):
-        if job.is_run and (job.backend, job.target) == (backend, target):
-            yield "self-test" if job.canary else f"running {job.id}"
+    jobs = [pending.job for pending in totals.pending.values() if pending.started]
+    runs = [job for job in jobs if job.is_run and (job.backend, job.target) == (backend, target)]
+    if ids := [job.id for job in runs if not job.canary]:
+        yield f"running {ids[0]}" + (f" and {len(ids) - 1} more" if ids[1:] else "")
+    for job in jobs:
+        if job.canary and job in runs:
+            yield "self-test"
         elif job.kind == "shrink" and (group := totals.group(job.group)) and (backend, target) in group.occurrences:
             yield f"shrinking {job.group}"
 

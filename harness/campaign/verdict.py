@@ -13,7 +13,7 @@ A target with `expect = "violation"` is meant to fail (a planted bug, a release 
 make the campaign invalid, and their absence makes it unknown.
 
 Aborted runs do not affect the verdict, unless they broke a promise. A run that is unknown because of its hosts counts
-until its one repeat replaces it.
+until its repeat replaces it.
 """
 
 from __future__ import annotations
@@ -146,6 +146,8 @@ def _doubts(
         if unknown := system.counts.unknown:
             harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
             yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
+    for name in totals.confirmations.open:
+        yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
     if totals.stop_reason not in (None, "", TIME_UP):

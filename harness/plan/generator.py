@@ -46,7 +46,7 @@ def draw(
         duration_s,
         capabilities=capabilities,
         kinds=kinds,
-        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s),
+        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s, run_op.speedup),
         variety=variety,
         tolerated_failures=run_op.quorums().tolerated_failures(),
         isolate_leader=isolate_leader,
@@ -61,8 +61,11 @@ def usual_draw(profile: Profile) -> Draw:
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
-    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing."""
-    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp)) / 1e9, 3)
+    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing.
+
+    A fast run sets aside time only for its fast bounds.  If it misses one, it takes longer.
+    """
+    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp).at_fast_bounds()) / 1e9, 3)
 
 
 def by_times(schedule: Schedule, where: str) -> Schedule:
