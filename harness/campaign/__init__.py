@@ -8,13 +8,14 @@
     journal            `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
     totals             the journal, added up
     state              the journal and its totals, kept in step; plans new jobs and limits disk use
-    retention          which passing runs are kept
+    retention          which runs on hosts are kept
     batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
     outcome, coverage  what a job leaves to be counted
     follow_up          replays and shrinks the first failure of each group
     host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
     verdict            valid, invalid or unknown
     by_system          each system's result, and its distinct failures (`failure_details`: what to do about them)
+    untested           what each system's runs did not test, and why
     outcome_sum        the jobs' outcomes, added up: coverage, election times, reported errors
     results            the totals, the verdict and the outcomes of a folder: what every output below shows
     report, figures    the morning page

@@ -1,32 +1,37 @@
 """A campaign's results by system: how each one fared, and its distinct failures.
 
 A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
-settings.  Its runs on hosts and its simulated runs are counted separately.
+settings.  Its runs on hosts, those of its twin with faster timeouts, and its simulated runs are counted separately.
+They share their failures, which have a rate for each.
 
 The journal groups runs by their first violation.  One bug often breaks several promises in one run, in an order
 that varies.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of the
 other:
 
-    g1  epoch-decreased, then two-leaders and lost-write     one failure: "Lost 35 of 164 acknowledged writes."
+    g1  epoch-decreased, then two-leaders and lost-write     one failure, with a rate for each of the three
     g2  two-leaders
     g3  no-leader                                            another
+
+A rate stands only beside what it counts.  "Lost 35 of 164 writes" is about one run, so it never gets one.
 """
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
-from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals, quantity
+from onethrone.harness.campaign.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.systems.notation import FILE
 
 WHERE = {HOSTS: "on hosts", SIMULATOR: "in the simulator"}
@@ -34,43 +39,72 @@ _WORDS = ("invalid", "unknown", "expected", "valid")
 
 
 class Rate(NamedTuple):
-    """How many of a system's runs failed, on one backend."""
+    """How many of a target's runs failed, on one backend."""
 
     backend: str
     failed: int
     runs: int
+    speedup: float = 1
 
     def __str__(self) -> str:
-        noun = "simulated run" if self.backend == SIMULATOR else "run"
-        return f"{self.failed:,} of {quantity(self.runs, noun)}"
+        return f"{self.failed:,} of {quantity(self.runs, self.noun)}"
+
+    @property
+    def noun(self) -> str:
+        return "simulated run" if self.backend == SIMULATOR else "run" if self.speedup == 1 else "fast run"
 
     @property
     def phrase(self) -> str:
         """The rate as it follows "failed in"."""
-        return "its only run" if self == (HOSTS, 1, 1) else str(self)
+        return f"its only {self.noun}" if (self.backend, self.failed, self.runs) == (HOSTS, 1, 1) else str(self)
+
+
+def describe_rates(rates: Iterable[Rate]) -> str:
+    """Such as "2 of 3 runs and 40 of 812 simulated runs"."""
+    return join_with_and([rate.phrase for rate in rates])
+
+
+class DamageRate(NamedTuple):
+    """How often a failure did one kind of damage."""
+
+    promise: str
+    code: str
+    title: str
+    """Such as "Committed values were lost"."""
+    rates: tuple[Rate, ...]
+    """One for each rate of the failure."""
+    at_least: bool
+    """An earlier version counted some of the runs, and recorded the damage of only a few."""
+
+    def __str__(self) -> str:
+        return f"{self.title} in {'at least ' * self.at_least}{join_with_and([str(rate) for rate in self.rates])}."
+
+    def among(self, failed: int) -> str:
+        """The sentence that follows one about `failed` failing runs."""
+        runs = sum(rate.failed for rate in self.rates)
+        share = "each" if runs == failed else f"{'at least ' * self.at_least}{runs:,}"
+        return f"{self.title}." if failed == 1 else f"{self.title} in {share} of them."
 
 
 class SystemFailure(NamedTuple):
     """One way in which a system failed."""
 
-    target: str
+    targets: tuple[str, ...]
+    """A target, and then its faster twins."""
     name: str
     """What people call the system, as in `SystemResult`."""
     expected: bool
     groups: tuple[FailureGroup, ...]
     rates: tuple[Rate, ...]
+    damage: tuple[DamageRate, ...]
+    """The worst first."""
     first: Failure
     worst: Failure
-    """The first run, and the one with the worst damage."""
+    """The first run, and the first with the worst damage."""
 
     @property
     def bug(self) -> str:
         return self.first.signature.bug
-
-    @property
-    def damage(self) -> list[str]:
-        """What the worst run broke, in sentences, worst first."""
-        return damage(self.worst)
 
     @property
     def severity(self) -> Severity | None:
@@ -79,12 +113,15 @@ class SystemFailure(NamedTuple):
 
     @property
     def rate(self) -> str:
-        """Such as "2 of 3 runs and 40 of 812 simulated runs"."""
-        return " and ".join(rate.phrase for rate in self.rates)
+        return describe_rates(self.rates)
+
+    @property
+    def runs(self) -> int:
+        return sum(rate.failed for rate in self.rates)
 
 
 class SystemResult(NamedTuple):
-    """The runs of one system on one backend."""
+    """The runs of one target on one backend."""
 
     target: str
     backend: str
@@ -97,27 +134,30 @@ class SystemResult(NamedTuple):
     outcome: str
     """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
     untestable: Untestable
+    speedup: float
+    """What its timeouts are divided by."""
 
     @property
     def rate(self) -> Rate:
-        return Rate(self.backend, self.counts.invalid, self.counts.completed)
+        return Rate(self.backend, self.counts.invalid, self.counts.completed, self.speedup)
 
     @property
     def checked(self) -> str:
-        """For a valid system, the promises that held and those that no run checked; empty if that was not recorded."""
-        promises = catalog.promises_of(catalog.election_of(self.counts.checked))
-        runs = {name: self.counts.checked.get(name, 0) for name in promises}
-        runs |= {name: n for name, n in self.counts.checked.items() if name not in catalog.promises()}  # custom ones
-        if self.word != "valid" or not (most := max(runs.values())):
+        """For a valid system, the promises that held; empty if that was not recorded."""
+        runs, most = self.counts.checked, max(self.counts.checked.values(), default=0)
+        if self.word != "valid" or not most:
             return ""
-        held = [name if n == most else f"{name} (tested in {n:,} of {most:,} runs)" for name, n in runs.items() if n]
-        unchecked = join_with_and([name for name, n in runs.items() if not n and name not in self.untestable.promises])
-        return f"Held: {join_with_and(held)}." + (f" Not checked: {unchecked}." if unchecked else "")
+        held = [
+            name if runs[name] == most else f"{name} (tested in {runs[name]:,} of {most:,} runs)"
+            for name in dict.fromkeys([*catalog.promises(), *runs])
+            if runs.get(name)
+        ]
+        return f"Held: {join_with_and(held)}."
 
     @property
     def facts(self) -> list[str]:
-        """Sentences that hold whatever its verdict: its remarks, its longest times, and what could not be tested."""
-        return [text for text in (self.counts.remarks, self.counts.longest.sentence, self.untestable.sentence) if text]
+        """Sentences that hold whatever its verdict: its remarks, and its longest times."""
+        return [text for text in (self.counts.remarks, self.counts.longest.sentence) if text]
 
     @property
     def checked_lease(self) -> bool:
@@ -131,58 +171,121 @@ class SystemResult(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The name, and whether it was simulated."""
-        return f"{self.name}, simulated" if self.backend == SIMULATOR else self.name
+        """The name, and whether it was simulated or fast."""
+        return label(self.name, self.backend, self.speedup)
+
+
+def label(name: str, backend: str, speedup: float) -> str:
+    """What a system's row is called."""
+    return f"{name}, simulated" if backend == SIMULATOR else name if speedup == 1 else f"{name}, fast ({speedup:g}x)"
 
 
 def damage(failure: Failure) -> list[str]:
     """What a run broke, in sentences, worst first.  Of an earlier version's run, only the first violation is known."""
-    signature = failure.signature
-    title = catalog.title_of(signature.code) or f"the promise {signature.promise} broke"
-    return failure.damage or [f"{title[0].upper()}{title[1:]}."]
+    return failure.damage or [f"{_title(failure.signature.promise, failure.signature.code, failure)}."]
+
+
+def _title(promise: str, code: str, example: Failure) -> str:
+    """A type of violation, in the words of the system that had the `example`."""
+    words = example.words
+    unknown = f"your promise {promise} was broken" if code.startswith(PREFIX) else f"the promise {promise} broke"
+    own = {"epoch": words.epoch, "leader": words.leader, "leaders": words.leaders}
+    own["an epoch"] = f"{'an' if words.epoch[0] in 'aeiou' else 'a'} {words.epoch}"
+    title = re.sub(r"\b(an epoch|epoch|leaders?)\b", lambda word: own[word[0]], catalog.title_of(code)) or unknown
+    return f"{title[0].upper()}{title[1:]}"
+
+
+def speedups(plan: CampaignPlan) -> dict[str, float]:
+    """What each target's timeouts are divided by."""
+    return {target.name: 1 for target in plan.targets}
+
+
+def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
+    """All targets, each together with its faster twins, which follow it."""
+    return [(name,) for name in dict.fromkeys([*(key[1] for key in totals.by_target), *speedups(plan)])]
 
 
 def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
-    """What people call each target's system."""
-    systems = {target: target for _, target, _ in totals.by_target}
-    for each in plan.targets:
-        systems[each.name] = system_label(each.system) if each.system.endswith(FILE) else each.system_name
-    systems |= totals.systems
-    bugs = {target.name: target.ensemble.bug for target in plan.targets} | totals.planted
-    labels = {
-        target: f"{system} with the planted bug {bugs[target]}" if bugs.get(target) else system
-        for target, system in systems.items()
+    """What people call each target's system.  Twins have the same name."""
+    planned = {
+        each.name: system_label(each.system) if each.system.endswith(FILE) else each.system_name
+        for each in plan.targets
     }
+    bugs = {target.name: target.ensemble.bug for target in plan.targets} | totals.planted
+    labels = {}
+    for same in twins(plan, totals):
+        versions = [totals.systems[target] for target in same if target in totals.systems]
+        system, bug = max(versions, key=len, default=planned.get(same[0], same[0])), bugs.get(same[0])
+        labels[same] = f"{system} with the planted bug {bug}" if bug else system
     uses = Counter(labels.values())
-    return {target: label if uses[label] == 1 else f"{label} ({target})" for target, label in labels.items()}
+    return {
+        target: name if uses[name] == 1 else f"{name} ({same[0]})" for same, name in labels.items() for target in same
+    }
 
 
 def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
     """All distinct failures: unexpected ones first, real before planted, then by severity, then the most frequent."""
-    runs, labels, expected = counts(plan, totals), names(plan, totals), expecting(plan)
-    distinct = []
-    for target, name in labels.items():
-        for groups in _related([group for group in totals.groups.values() if _notable(group, target)], target):
-            failed = {backend: sum(_runs(group, backend, target) for group in groups) for backend in BACKENDS}
-            rates = tuple(Rate(backend, n, runs[backend, target].completed) for backend, n in failed.items() if n)
-            notable = [failure for group in groups for failure in _notable(group, target)]
+    labels, expected, distinct = names(plan, totals), expecting(plan), []
+    completed = {
+        (backend, target): Rate(backend, 0, runs.completed, speedups(plan).get(target, 1) if backend == HOSTS else 1)
+        for (backend, target), runs in counts(plan, totals).items()
+    }
+    for same in twins(plan, totals):
+        for groups in _related([group for group in totals.groups.values() if _notable(group, same)], same):
+            keys = [(backend, target) for backend in BACKENDS for target in same if (backend, target) in completed]
+            seen = {key: [(g, g.occurrences[key]) for g in groups if key in g.occurrences] for key in keys}
+            backends = {backend for (backend, _), occurrences in seen.items() if occurrences}
+            rows = [(completed[key], seen[key]) for key in keys if key[0] in backends and completed[key].runs]
+            rates = tuple(rate._replace(failed=sum(each.runs for _, each in of_row)) for rate, of_row in rows)
+            notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
-            distinct.append(SystemFailure(target, name, target in expected, groups, rates, notable[0], worst))
-    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.rates[0].failed))
+            name, harm = labels[same[0]], _damage_rates(rows, worst)
+            distinct.append(SystemFailure(same, name, same[0] in expected, groups, rates, harm, notable[0], worst))
+    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.runs))
+
+
+_Seen = list[tuple[FailureGroup, Occurrences]]
+"""The runs of one target on one backend that belong to a failure, by group."""
+
+
+def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
+    counted = [sum((_damage_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
+    at_least = any(each.runs > max(each.damage_known, len(each.notable)) for _, seen in rows for _, each in seen)
+    kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.damage_rank(*k))
+    return tuple(
+        DamageRate(
+            *kind,
+            _title(*kind, worst),
+            tuple(rate._replace(failed=runs[kind]) for (rate, _), runs in zip(rows, counted, strict=True)),
+            at_least,
+        )
+        for kind in kinds
+    )
+
+
+def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
+    """The number of runs by promise and code.  Where an earlier version did not count, those that we know of."""
+    signature = group.failure.signature
+    runs = Counter(seen.damage) | Counter(code for failure in seen.notable for code in set(failure.codes))
+    others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in runs.items()}
+    first = {(signature.promise, signature.code): seen.runs}
+    return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
 
 
 def results(
     plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: Collection[str]
 ) -> list[SystemResult]:
-    """A result for each system and backend: the failed ones first, in the order of `distinct`."""
-    labels = names(plan, totals)
+    """A result for each target and backend: the failed ones first, in the order of `distinct`, and twins together."""
+    labels, factors = names(plan, totals), speedups(plan)
     ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
     rows = []
     for (backend, target), runs in counts(plan, totals).items():
-        its_failures = [f for f in distinct if f.target == target and any(rate.backend == backend for rate in f.rates)]
         bug, expected = totals.planted.get(target, ""), target in expecting(plan)
+        speedup = factors.get(target, 1) if backend == HOSTS else 1
         if runs.invalid:
-            word, outcome = "expected" if expected else "invalid", _describe_failures(its_failures)
+            its_failures = [failure for failure in distinct if target in failure.targets]
+            word = "expected" if expected else "invalid"
+            outcome = _describe_failures(its_failures, Rate(backend, runs.invalid, runs.completed, speedup))
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
             word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         elif doubt := _doubt(runs, bool(bug) or expected, target in ours and backend in canary_missed):
@@ -192,9 +295,15 @@ def results(
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable()) if backend == HOSTS else Untestable()
-        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable))
-    order = [*(failure.target for failure in distinct), *labels]
-    return sorted(rows, key=lambda row: (_WORDS.index(row.word), order.index(row.target), row.backend))
+        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, speedup))
+    return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
+
+
+def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
+    def worst_of_twins(row: SystemResult) -> int:
+        return min(_WORDS.index(other.word) for other in rows if (other.name, other.backend) == (row.name, row.backend))
+
+    return sorted(rows, key=lambda row: (worst_of_twins(row), order.index(row.name), row.backend, row.speedup))
 
 
 def expecting(plan: CampaignPlan) -> frozenset[str]:
@@ -211,11 +320,19 @@ def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCount
     return sums
 
 
-def _describe_failures(its_failures: list[SystemFailure]) -> str:
-    if not its_failures:  # there are more groups than `GROUPS_MAX`
+def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
+    """The worst damage among the runs of one row, and how often they had it."""
+    here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
+    if not here:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
-    others = f" It failed in {quantity(len(its_failures) - 1, 'other way')}, too." if len(its_failures) > 1 else ""
-    return " ".join(its_failures[0].damage[:2]) + others
+    worst, runs = next((each, rate.failed) for each in here[0].damage for rate in each.rates if _is_of(rate, row))
+    often = "" if row.runs == 1 else f" in {'at least ' * worst.at_least}{quantity(runs, 'run')}"
+    others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
+    return f"{worst.title}{often}.{others}"
+
+
+def _is_of(rate: Rate, row: Rate) -> bool:
+    return bool(rate.failed) and (rate.backend, rate.speedup) == (row.backend, row.speedup)
 
 
 def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
@@ -230,34 +347,29 @@ def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
 
 
-def _related(groups: list[FailureGroup], target: str) -> Iterator[tuple[FailureGroup, ...]]:
+def _related(groups: list[FailureGroup], targets: Collection[str]) -> Iterator[tuple[FailureGroup, ...]]:
     """The groups of each distinct failure, in their order."""
     remaining = list(groups)
     while remaining:
         related = [remaining.pop(0)]
         for member in related:  # it grows
-            linked = [group for group in remaining if _shows(member, group, target) or _shows(group, member, target)]
+            linked = [group for group in remaining if _shows(member, group, targets) or _shows(group, member, targets)]
             related += linked
             remaining = [group for group in remaining if group not in linked]
         yield tuple(group for group in groups if group in related)
 
 
-def _shows(group: FailureGroup, other: FailureGroup, target: str) -> bool:
+def _shows(group: FailureGroup, other: FailureGroup, targets: Collection[str]) -> bool:
     """Whether a run of `group` had the first violation of `other`.  Without codes, the promise stands for it."""
     first = other.failure.signature
     return group.failure.signature.bug == first.bug and any(
         first.code in failure.codes if failure.codes else first.promise in failure.also
-        for failure in _notable(group, target)
+        for failure in _notable(group, targets)
     )
 
 
-def _notable(group: FailureGroup, target: str) -> list[Failure]:
-    return [failure for (_, name), seen in group.occurrences.items() if name == target for failure in seen.notable]
-
-
-def _runs(group: FailureGroup, backend: str, target: str) -> int:
-    seen = group.occurrences.get((backend, target))
-    return seen.runs if seen else 0
+def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
+    return [failure for (_, name), seen in group.occurrences.items() if name in targets for failure in seen.notable]
 
 
 def _worst_code(failure: Failure) -> str:

@@ -35,10 +35,10 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import results
-from onethrone.harness.campaign.by_system import Rate, SystemResult, damage
+from onethrone.harness.campaign.by_system import Rate, SystemResult, damage, label
 from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.figures import describe_after
-from onethrone.harness.campaign.journal import SIMULATOR
+from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.totals import quantity
@@ -184,7 +184,13 @@ class _Campaign:
     def _side(self, system: SystemResult, by_code: bool) -> _Side:
         counts, expected = system.counts, system.target in self.verdict.expected
         covered = self._results.outcomes.of(system.backend, system.target).coverage
-        side = _Side(system.name, counts.valid + counts.invalid, counts.invalid, expected, covered)
+        side = _Side(
+            label(system.name, HOSTS, system.speedup),
+            counts.valid + counts.invalid,
+            counts.invalid,
+            expected,
+            covered,
+        )
         for group in self.verdict.groups:
             if seen := group.occurrences.get((system.backend, system.target)):
                 signature = group.failure.signature

@@ -125,7 +125,11 @@ class Controller:
         """The journal gets what cannot be tested, since only the system knows that, and a report loads none."""
         untestable = forecast.untestable(self.plan)
         self.state.append(
-            "session", pid=os.getpid(), length_s=self._length_s, untestable=msgspec.to_builtins(untestable)
+            "session",
+            pid=os.getpid(),
+            length_s=self._length_s,
+            untestable=msgspec.to_builtins(untestable),
+            kinds=forecast.kinds(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:

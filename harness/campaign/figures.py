@@ -90,10 +90,10 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
     first, span_s = _span(results)
     number = max(1, min(SLOTS, int(span_s / SLOT_S)))
     verdicts: dict[int, Counter[str]] = {}
-    for at, job, counts in results.counted:
-        if (job.backend, job.target) == (system.backend, system.target) and not job.canary:
-            slot = verdicts.setdefault(min(number - 1, max(0, int(number * (at - first) / span_s))), Counter())
-            slot += Counter({word: getattr(counts, word) for word in ("invalid", "unknown", "valid", "aborted")})
+    total = results.outcomes.of(system.backend, system.target)
+    for period, runs in total.periods.items():
+        index = int(number * (period * total.period_s - first) / span_s)
+        verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)
     marks = []
     for index, counted in sorted(verdicts.items()):
         worst = next((word for word in ("invalid", "unknown", "valid") if counted[word]), "aborted")

@@ -156,6 +156,12 @@ def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
     return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
 
 
+def kinds(plan: CampaignPlan) -> dict[str, list[str]]:
+    """By target, the kinds of fault that its runs draw from."""
+    fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
+    return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
+
+
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
     """Such as "kill, pause: WHY"."""
     for why in dict.fromkeys(reasons.values()):

@@ -11,7 +11,7 @@ The format
 `begin`        its process started: `id`, `pid`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
 `count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
-`thin`         the folder of a passing run was removed: `id`
+`thin`         the folder of a run on hosts was removed: `id`, and the `bytes` that this freed
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`

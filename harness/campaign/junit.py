@@ -4,7 +4,8 @@
 
 A broken promise is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose servers
 reported errors. An unknown run or a failure of the harness is an `error`. A run that was aborted or repeated is
-`skipped`. A system's `system-out` has its longest times, and what could not be tested.
+`skipped`. A system's `system-out` has its elections, its longest times, and what was not tested.
+Of a long night's runs on hosts, only some of each verdict have a case of their own.
 The first case passes exactly when the campaign is valid.
 """
 
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree as ET
 
+from onethrone.harness.campaign import by_system, untested
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.totals import CanaryStats, RunCounts, Totals, quantity
@@ -23,9 +25,9 @@ def junit(results: CampaignResults) -> bytes:
     """The content of `junit.xml`."""
     suites = ET.Element("testsuites", name=results.plan.name)
     _verdict(suites, results.verdict)
-    _systems(suites, results.verdict)
+    _systems(suites, results)
     _hosts(suites, results)
-    _simulator(suites, results.totals, results.verdict)
+    _simulator(suites, results)
     _canary(suites, results.totals, results.verdict)
     return document(suites)
 
@@ -38,25 +40,27 @@ def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
         add_result(case, "error", verdict.sentence, "\n".join(verdict.doubts), "unknown")
 
 
-def _systems(suites: ET.Element, verdict: CampaignVerdict) -> None:
-    suite = ET.SubElement(suites, "testsuite", name="systems")
+def _systems(suites: ET.Element, results: CampaignResults) -> None:
+    suite, verdict = ET.SubElement(suites, "testsuite", name="systems"), results.verdict
     for system in verdict.systems:
         case = add_case(suite, system.label, "systems", 0.0)
         if system.word == "invalid":
             often = f"Failed in {system.rate}. " if system.counts.invalid else ""
-            add_result(case, "failure", often + system.outcome, _failures(verdict, system.target))
+            add_result(case, "failure", often + system.outcome, _failures(results, system.target))
         elif system.word == "unknown" and verdict.doubts:
             add_result(case, "error", system.outcome, "", "unknown")
-        if system.facts:
-            ET.SubElement(case, "system-out").text = clean(" ".join(system.facts))
+        labels = (by_system.label(system.name, system.backend, 1), untested.ALL)
+        facts = [f"{quantity(results.elections(system), 'election')}.", *system.facts]
+        gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
+        ET.SubElement(case, "system-out").text = clean("\n".join([" ".join(facts), *gaps]))
 
 
-def _failures(verdict: CampaignVerdict, target: str) -> str:
-    """A line for each of a target's distinct failures."""
-    return "\n".join(
-        f"{failure.name}, in {failure.rate}: {' '.join(failure.damage)} {failure.first.folder}".strip()
-        for failure in verdict.failures
-        if failure.target == target
+def _failures(results: CampaignResults, target: str) -> str:
+    """A paragraph for each of a target's distinct failures."""
+    return "\n\n".join(
+        "\n".join([f"{about.failure.name} failed in {about.failure.rate}:", *about.lines(results.folder), about.first])
+        for about in results.failures
+        if target in about.failure.targets
     )
 
 
@@ -86,18 +90,18 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "skipped", "the campaign aborted it", row.folder)
 
 
-def _simulator(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
+def _simulator(suites: ET.Element, results: CampaignResults) -> None:
     suite = ET.SubElement(suites, "testsuite", name=SIMULATOR)
-    for (backend, target, fault_set), counts in sorted(totals.by_target.items()):
+    for (backend, target, fault_set), counts in sorted(results.totals.by_target.items()):
         if backend == SIMULATOR:
             case = add_case(suite, f"{target}, {fault_set}: {quantity(counts.runs, 'run')}", SIMULATOR, counts.seconds)
-            _judge(case, verdict, target, fault_set, counts)
+            _judge(case, results, target, fault_set, counts)
 
 
-def _judge(case: ET.Element, verdict: CampaignVerdict, target: str, fault_set: str, counts: RunCounts) -> None:
-    if counts.invalid and target not in verdict.expected:
+def _judge(case: ET.Element, results: CampaignResults, target: str, fault_set: str, counts: RunCounts) -> None:
+    if counts.invalid and target not in results.verdict.expected:
         message = f"{quantity(counts.invalid, 'run')} broke a promise"
-        add_result(case, "failure", message, _failures(verdict, target) or f"{target}, {fault_set}")
+        add_result(case, "failure", message, _failures(results, target) or f"{target}, {fault_set}")
     elif counts.unknown:
         add_result(case, "error", f"{quantity(counts.unknown, 'run is', 'runs are')} unknown", "", "unknown")
 

@@ -11,6 +11,10 @@ an expected failure never hides the same failure in a target that does not expec
 
 from __future__ import annotations
 
+import gzip
+import io
+import shutil
+import zlib
 from pathlib import Path
 from typing import Self
 
@@ -18,6 +22,7 @@ import msgspec
 
 from onethrone.checker.catalog import legacy_name
 from onethrone.checker.gray_faults import name_limit
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
@@ -31,6 +36,8 @@ from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.common import files
 
 FILE = "outcome.json"
+REMOVED = "removed"
+"""Beside the jobs' folders: the outcomes of runs whose folders were removed."""
 LISTED_MAX = 50
 """Number of a batch's failing runs to list.  Later ones are listed if they are new or saved.  All are counted."""
 
@@ -82,6 +89,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """What it broke in plain words, worst first (`checker.damage`).  Earlier versions did not record it."""
     codes: list[str] = []
     """The code of each of these sentences."""
+    words: Vocabulary = ZAB
 
 
 def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
@@ -90,7 +98,8 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
     signature = Signature(first.promise, first.code, target.system_name, bug, target.expect == VIOLATION)
     texts, codes = [damage.text for damage in verdict.damage], [damage.code for damage in verdict.damage]
-    return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also, damage=texts, codes=codes)
+    at_s = round(first.time / 1e9, 3)
+    return Failure(signature, first.message, seed, at_s, also, damage=texts, codes=codes, words=verdict.words)
 
 
 class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -173,13 +182,15 @@ class Tally(msgspec.Struct, omit_defaults=True):
     groups: dict[str, RunsOfJob] = {}
     """Runs that broke a promise, by the key of their signature."""
     checked: dict[str, RunsOfJob] = {}
-    """Promise -> number of valid runs that judged and tested it.  Earlier versions did not record it."""
+    """Promise -> number of valid or invalid runs in which it was tested, and held.  Earlier versions lack it."""
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
     limited: Limited = Limited()
     damaged: Damaged = Damaged()
     known_limits: dict[str, RunsOfJob] = {}
     """Runs with an outage that a known limit covers, by the fault of the longest."""
+    damage: dict[str, dict[str, RunsOfJob]] = {}
+    """Key of a signature -> code of a violation -> number of its runs that had one.  Earlier versions lack it."""
 
     @property
     def runs(self) -> int:
@@ -209,6 +220,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
         add_counts(self.known_limits, other.known_limits)
+        for key, codes in other.damage.items():
+            add_counts(self.damage.setdefault(key, {}), codes)
 
 
 class JobOutcome(Tally):
@@ -244,14 +257,16 @@ class JobOutcome(Tally):
             self.unknown += 1
 
     def note_checked(self, verdict: Verdict) -> None:
-        """Record the promises that this single run showed to hold, if it is valid, and its damage by faults."""
+        """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
         self.damaged = Damaged.of(verdict)
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
-        self.checked = {result.name: 1 for result in verdict.results if self.valid and result.status == "valid"}
+        held = [result.name for result in verdict.results if result.status == "valid"]
+        self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
 
     def failed(self, failure: Failure) -> None:
         key = failure.signature.key
         self.groups[key] = self.groups.get(key, 0) + 1
+        add_counts(self.damage.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
         self.failures.append(failure)
 
     def add(self, other: Self) -> None:
@@ -272,8 +287,33 @@ def save(outcome: JobOutcome, folder: Path) -> None:
 
 
 def load(folder: Path) -> JobOutcome | None:
-    """The outcome in a job's folder; None if it is missing or unreadable."""
-    return files.read_record(folder / FILE, JobOutcome)
+    """The outcome of the job with this folder, even if that was removed; None if it is missing or unreadable."""
+    return files.read_record(folder / FILE, JobOutcome) or _load_archived(folder)
+
+
+def archive(folder: Path) -> int:
+    """Replace a job's folder with its compressed outcome, and return the size of that.  Raises OSError."""
+    outcome, path = load(folder), _archive_path(folder)
+    if folder.parent.is_symlink() or path.parent.is_symlink():  # the campaign may come from anybody
+        return 0
+    data = b"" if outcome is None else gzip.compress(msgspec.json.encode(outcome))
+    if data:
+        path.parent.mkdir(exist_ok=True)
+        files.write_atomically(path, data)
+    shutil.rmtree(folder, ignore_errors=True)
+    return len(data)
+
+
+def _load_archived(folder: Path) -> JobOutcome | None:
+    try:
+        with gzip.open(io.BytesIO(files.read(_archive_path(folder)))) as file:
+            return msgspec.json.decode(file.read(files.JSON_BYTES_MAX), type=JobOutcome)
+    except (OSError, EOFError, zlib.error, *JSON_ERRORS):
+        return None
+
+
+def _archive_path(folder: Path) -> Path:
+    return folder.parent / REMOVED / f"{folder.name}.json.gz"
 
 
 def size_of(folder: Path) -> int:

@@ -1,14 +1,17 @@
 """What only the jobs' outcomes know, added up: coverage, reported errors, problems, and a row for each run on hosts.
 
 Outcomes are expensive to read.  So each is added once, and the sum is cached in `.report/aggregate.json`.  A cache that
-cannot be read is rebuilt.
+cannot be read is rebuilt.  Every list has a limit, so the sum of a long night is no larger than that of a short one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import itertools
+import os
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 
@@ -18,13 +21,18 @@ from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage, add_counts
 from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
 from onethrone.harness.campaign.outcome import JobProblem
-from onethrone.harness.campaign.totals import CountedJob, RunCounts
+from onethrone.harness.campaign.totals import CountedJob, RunCounts, Totals, read_totals
 from onethrone.harness.common import files
+from onethrone.harness.report.formatting import truncate
 
 CACHE = ".report/aggregate.json"
 ROWS_MAX = 300
-PROBLEMS_MAX = 200
+PROBLEMS_MAX = 50
 REPORTED_ERRORS_MAX = 200
+PERIODS_MAX = 1000
+SUMMARY_MAX = 400
+"""Maximum number of characters of a run's summary in its row."""
+VERDICTS = ("invalid", "unknown", "valid", "aborted")
 
 
 class HostRunRow(msgspec.Struct):
@@ -82,12 +90,26 @@ class SystemSum(msgspec.Struct):
     words: Vocabulary = ZAB
     coverage: Coverage = msgspec.field(default_factory=Coverage)
     """Of the runs without a planted bug."""
+    longest: dict[str, tuple[Measure, str]] = {}
+    """For each field of `LongestTimes`, that time and the folder of the first run on hosts that had it."""
+    period_s: Annotated[float, msgspec.Meta(ge=1, le=1e11)] = 1.0
+    periods: dict[Amount, dict[str, Amount]] = {}
+    """Number of a period since 1970 -> verdict -> number of runs that were counted then."""
+
+    def add_verdicts(self, at: float, counts: RunCounts) -> None:
+        """Periods become twice as long whenever there are too many."""
+        verdicts = {word: runs for word in VERDICTS if (runs := getattr(counts, word))}
+        add_counts(self.periods.setdefault(int(at / self.period_s), {}), verdicts)
+        while len(self.periods) > PERIODS_MAX:
+            shorter, self.periods, self.period_s = self.periods, {}, 2 * self.period_s
+            for number, runs in shorter.items():
+                add_counts(self.periods.setdefault(number // 2, {}), runs)
 
 
 class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     """The sum of the jobs' outcomes.  The cache of an earlier version has other fields, so it is rebuilt."""
 
-    counted: Amount = 0
+    jobs: Amount = 0
     """Number of jobs that it includes."""
     by_system: list[SystemSum] = []
     coverage_points: dict[str, Amount] = {}
@@ -95,6 +117,7 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     rows_left_out: Amount = 0
     unknowns: list[RunProblem] = []
     harness: list[RunProblem] = []
+    """The first ones, without those that their repeat has replaced."""
     reported_errors: dict[str, ReportedErrorStats] = {}
     """By target and signature."""
 
@@ -115,26 +138,35 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
         return total
 
 
-def of(campaign: Path, counted: Sequence[CountedJob]) -> OutcomeSum:
-    """The sum of the outcomes of these jobs, which are all that the campaign's journal has counted."""
+def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
+    """The sums of a campaign's journal, and of the outcomes of the jobs that it has counted.  Raises UsageError."""
     aggregate = files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
-    for at, job, counts in counted[aggregate.counted :]:
-        aggregate.counted += 1
-        _add(aggregate, campaign, job, counts, at)
+    cached, numbers = aggregate.jobs, itertools.count(1)
+
+    def add(counted: CountedJob) -> None:
+        if next(numbers) > cached:
+            aggregate.jobs += 1
+            _add(aggregate, campaign, counted.job, counted.runs, counted.at)
+
+    totals = read_totals(campaign, add)
     _forget_removed_folders(aggregate, campaign)
     with suppress(OSError):  # the folder may be read-only
         _save(aggregate, campaign)
-    return aggregate
+    return totals, aggregate
 
 
 def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
-    """Retention removes passing runs, and the report must not link to them."""
+    """Retention removes runs, and the report must not link to them."""
+
+    def if_kept(path: str) -> str:
+        return path if os.path.exists(campaign / path) else ""
+
     for row in aggregate.rows:
-        if row.folder and not (campaign / row.folder).is_dir():
-            row.folder = ""
+        row.folder = if_kept(row.folder)
     for error in aggregate.reported_errors.values():
-        if error.run and not (campaign / error.run).is_dir():
-            error.run = ""
+        error.run = if_kept(error.run)
+    for problem in (*aggregate.unknowns, *aggregate.harness):
+        problem.folder, problem.log = if_kept(problem.folder), if_kept(problem.log)
 
 
 def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float) -> None:
@@ -142,6 +174,7 @@ def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at:
     _add_problems(aggregate, job, counts, outcome, at)
     if not job.canary:
         _add_to_system(aggregate, job, outcome)
+        _add_times(aggregate.of(job.backend, job.target), counts, outcome.folder, at)
         _add_reported_errors(aggregate, job, outcome)
     if job.repeats and not counts.aborted:
         _withdraw(aggregate, job.repeats)
@@ -171,6 +204,13 @@ def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome
         add_counts(aggregate.coverage_points, outcome.coverage_points)
 
 
+def _add_times(total: SystemSum, counts: RunCounts, folder: str, at: float) -> None:
+    total.add_verdicts(at, counts)
+    for name, time_s in msgspec.structs.asdict(counts.longest).items():
+        if time_s and time_s > total.longest.get(name, (0, ""))[0]:
+            total.longest[name] = time_s, folder
+
+
 def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
     for error in outcome.reported_errors:
         key = f"{job.target} {error.signature}"
@@ -197,15 +237,15 @@ def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcom
         outcome.seconds,
         outcome.coverage.epochs,
         outcome.coverage.verified(),
-        outcome.summary,
+        truncate(outcome.summary, SUMMARY_MAX),
         outcome.folder,
         outcome.harness[0].why if outcome.harness else "",
         sum(error.count for error in outcome.reported_errors),
     )
     aggregate.rows.append(row)
-    if len(aggregate.rows) > ROWS_MAX:
-        plain = next((row for row in aggregate.rows if row.word == "valid" and not row.job.repeats), aggregate.rows[0])
-        aggregate.rows.remove(plain)
+    if len(aggregate.rows) > ROWS_MAX:  # the oldest of the most common sort goes, so that a rare one stays
+        sorts = [(row.job.target, row.word) for row in aggregate.rows]
+        del aggregate.rows[sorts.index(Counter(sorts).most_common(1)[0][0])]
         aggregate.rows_left_out += 1
 
 

@@ -217,10 +217,12 @@ class Budget(msgspec.Struct, frozen=True):
 
 
 class Retention(msgspec.Struct, frozen=True):
-    """What is kept of runs.  Failing runs on hosts are always kept whole."""
+    """How many runs are kept.  Those that the morning page points to stay in any case (`campaign.retention`)."""
 
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
-    """Passing runs on hosts, each with its report, but without logs and journals (`harness.campaign.retention`)."""
+    """Passing runs on hosts, each with its report, but without logs and journals."""
+    failing: Annotated[int, Meta(ge=1, le=1000)] = 10
+    """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
     failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
     """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 

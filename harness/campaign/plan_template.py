@@ -146,7 +146,8 @@ on = ["first-failure", "end"]
 disk_mb = 20000.0             # for everything that the campaign keeps
 free_mb = 1000.0              # to leave free on the disk
 
-[retention]                   # failing runs on hosts are always kept complete
+[retention]                   # runs that the report points to are always kept
 passing = 40                  # passing runs on hosts to keep, compressed
+failing = 10                  # whole runs on hosts to keep for each failure, and of unknown runs
 failing_seeds = 5             # folders of simulated runs to keep for each failure
 """

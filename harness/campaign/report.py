@@ -12,16 +12,17 @@ from typing import Any, NamedTuple
 import msgspec
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.campaign import failure_details, figures, host_run, junit, summary_file
+from onethrone.harness.campaign import failure_details, figures, junit, summary_file, untested
 from onethrone.harness.campaign.by_system import WHERE, SystemResult
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.results import CampaignResults, read
 from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
+from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.standalone_page import StandalonePage
+from onethrone.harness.results.folder import resolve
 from onethrone.nemesis.faults import kind_noun
 
 CHARTED_MIN = 20
@@ -77,7 +78,10 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "time_axis": figures.time_axis(results),
         "charted": results.totals.overall.runs > CHARTED_MIN,
         "rows": results.outcomes.rows[::-1],
-        "resume": shlex.join(["onethrone", "campaign", "--resume", str(campaign)]),
+        "resume": shlex.join(["onethrone", "campaign", "--resume", str(resolve(campaign))]),
+        "where_to_run": where_to_run(campaign),
+        "gaps": untested.by_label(results.gaps),
+        "unknown_runs": results.totals.overall.unknown - results.totals.overall.harness,
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
     }
 
@@ -86,7 +90,7 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
     campaign, plan, verdict = results.folder, results.plan, results.verdict
     total = results.outcomes.of(system.backend, system.target)
     covered, words = total.coverage, total.words
-    cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if failure.target == system.target)
+    cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if system.target in failure.targets)
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
         for slow in summary["slowest"]
@@ -107,22 +111,9 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         figures.by_target(covered, words),
         figures.by_state(covered, words),
         figures.untried(covered, [kind for kind in kinds if kind not in system.untestable.faults], words),
-        _longest_runs(results, system),
+        {name: failure_details.kept(campaign, folder) for name, (_, folder) in total.longest.items()},
         failure_details.kept(campaign, system.counts.limited.folder),
     )
-
-
-def _longest_runs(results: CampaignResults, system: SystemResult) -> dict[str, str]:
-    campaign = results.folder
-    jobs = {
-        name: job
-        for _, job, counts in reversed(results.counted)  # the first of equals, which retention keeps
-        if job.backend == system.backend == HOSTS and job.target == system.target and not job.canary
-        for name, time_s in msgspec.structs.asdict(counts.longest).items()
-        if time_s and time_s == getattr(system.counts.longest, name)
-    }
-    runs = {name: host_run.run_folder(campaign / "runs" / job.id) for name, job in jobs.items()}
-    return {name: failure_details.kept(campaign, str(run.relative_to(campaign))) for name, run in runs.items() if run}
 
 
 def page_of(template: str) -> StandalonePage:

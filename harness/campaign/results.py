@@ -1,13 +1,13 @@
 """A campaign's results: one pass over its journal, of which every output is a view.
 
     campaign.jsonl --> totals --> verdict --> failures      terminal, markdown, webhook, junit,
-                   `-> counted --> outcomes                 summary_file, report, compare
+                   `-> outcomes --> untested                summary_file, report, compare
 
     results = read(folder)
     print(results.verdict.sentence)
 
-The journal is cheap to read.  The jobs' outcomes and the failing runs are not, so they are read when a view first asks
-for them.  A view only words and arranges: it reads no journal, and counts no runs.
+The failing runs are expensive to read, so they are read when a view first asks for them.  A view only words and
+arranges: it reads no journal, and counts no runs.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from onethrone.harness.campaign import failure_details, outcome_sum
+from onethrone.harness.campaign import by_system, failure_details, outcome_sum, untested
 from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.failure_details import FailureDetails
+from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.outcome_sum import OutcomeSum
-from onethrone.harness.campaign.totals import CountedJob, Totals, read_totals
+from onethrone.harness.campaign.totals import Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.report.next_steps import KnownFinding
 
@@ -32,16 +34,20 @@ class CampaignResults:
     folder: Path
     plan: plans.CampaignPlan
     totals: Totals
-    counted: list[CountedJob]
-    """Every run and batch, the canary's included, in the order in which they were counted."""
+    outcomes: OutcomeSum
 
     @cached_property
     def verdict(self) -> CampaignVerdict:
         return decide(self.plan, self.totals)
 
     @cached_property
-    def outcomes(self) -> OutcomeSum:
-        return outcome_sum.of(self.folder, self.counted)
+    def gaps(self) -> list[untested.Gap]:
+        """What no run tested, and why."""
+        return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
+
+    def elections(self, system: SystemResult) -> int:
+        """The number of leaderships that were established in a system's runs without a planted bug."""
+        return self.outcomes.of(system.backend, system.target).coverage.epochs
 
     @cached_property
     def failures(self) -> list[FailureDetails]:
@@ -59,11 +65,10 @@ class CampaignResults:
     @property
     def names(self) -> dict[str, str]:
         """What people call each target's system."""
-        return {system.target: system.name for system in self.verdict.systems}
+        return {each.target: by_system.label(each.name, HOSTS, each.speedup) for each in self.verdict.systems}
 
 
 def read(folder: Path) -> CampaignResults:
     """Read the campaign in this folder.  Raises UsageError."""
     plan = plans.read(folder / plans.PLAN)
-    counted: list[CountedJob] = []
-    return CampaignResults(folder, plan, read_totals(folder, counted.append), counted)
+    return CampaignResults(folder, plan, *outcome_sum.read(folder))

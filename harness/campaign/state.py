@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -17,7 +16,6 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import follow_up, host_shrink, journal, retention
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan
@@ -62,7 +60,7 @@ class CampaignState:
         self.on_full: Callable[[], None] = lambda: None
         """Called when the disk is full, before the reserved space is released."""
         self._highlights: dict[str, retention.Highlights] = {}
-        """Of the passing runs on disk, so that each outcome is read once."""
+        """Of the runs on disk, so that each outcome is read once."""
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
@@ -262,21 +260,22 @@ class CampaignState:
     # ---- retention -------------------------------------------------------------------------------------------------
 
     def apply_retention(self) -> None:
-        """Remove passing runs beyond the plan's limit."""
-        while len(self.totals.passing) > self.plan.retention.passing:
-            self._highlights = {name: self._highlights_of(name) for name in self.totals.passing}
-            name = retention.next_to_remove(self._highlights)
-            folder = self.folder / "runs" / name
-            size = outcomes.size_of(folder) if folder.exists() else 0
-            run = run_folder(folder)
-            if run is not None:
-                shutil.rmtree(run, ignore_errors=True)
-            remaining = outcomes.size_of(folder) if folder.exists() else 0
-            self.append("thin", id=name, bytes=size - remaining)
+        """Remove the runs on hosts that are beyond the plan's limits."""
+        while retention.overfull(self.totals, self.plan.retention):
+            self._highlights = {name: self._highlights_of(name) for name in self.totals.kept}
+            name = retention.next_to_remove(self.totals, self.plan.retention, self._highlights)
+            if not name:
+                return
+            try:
+                remaining_bytes = outcomes.archive(self.folder / "runs" / name)
+            except OSError as error:
+                self.on_write_error(error)
+                return
+            self.append("thin", id=name, bytes=self.totals.kept[name].bytes - remaining_bytes)
 
     def _highlights_of(self, name: str) -> retention.Highlights:
         return self._highlights.get(name) or retention.Highlights.of(
-            self.totals.passing[name], outcomes.load(self.folder / "runs" / name) or JobOutcome()
+            self.totals.kept[name].target, outcomes.load(self.folder / "runs" / name) or JobOutcome()
         )
 
 

@@ -15,19 +15,20 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.harness.campaign import coverage
-from onethrone.harness.campaign.by_system import SystemFailure, SystemResult
+from onethrone.harness.campaign.by_system import SystemResult, damage
 from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.failure_details import FailureDetails
+from onethrone.harness.campaign.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.journal import BACKENDS
-from onethrone.harness.campaign.outcome_sum import OutcomeSum, RunProblem
+from onethrone.harness.campaign.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
 from onethrone.harness.campaign.plan import CampaignPlan, simulator_settings
 from onethrone.harness.campaign.results import CampaignResults
-from onethrone.harness.campaign.totals import FailureGroup, RunCounts, Totals
+from onethrone.harness.campaign.totals import FailureGroup, RepeatedRun, RunCounts, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.results import version
+from onethrone.harness.results.folder import resolve
 from onethrone.harness.simulator import coverage_points
 
 
@@ -39,8 +40,9 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "valid": verdict.valid,
         "summary": verdict.sentence,
         "doubts": list(verdict.doubts),
-        "by_system": [system_fields(system) | _measured(aggregate, system) for system in verdict.systems],
-        "failures": [failure_fields(each.failure) | _advice(each) for each in results.failures],
+        "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
+        "failures": [failure_fields(each) | _advice(each) for each in results.failures],
+        "not_tested": [gap._asdict() for gap in results.gaps],
         "name": plan.name,
         "campaign": str(campaign),
         "program": version.full(),
@@ -69,15 +71,17 @@ def summary(results: CampaignResults) -> dict[str, Any]:
     }
 
 
-def system_fields(system: SystemResult) -> dict[str, Any]:
+def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:
     """A system's result, as `summary.json` and the webhook have it."""
     return {
         "system": system.name,
         "target": system.target,
         "backend": system.backend,
+        "speedup": system.speedup,
         "verdict": system.word,
         "outcome": system.outcome,
         **_counts(system.counts),
+        "epochs": results.elections(system),
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
@@ -87,32 +91,43 @@ def system_fields(system: SystemResult) -> dict[str, Any]:
     }
 
 
-def failure_fields(failure: SystemFailure) -> dict[str, Any]:
-    """A distinct failure, as `summary.json` and the webhook have it.  The code and message are its first run's."""
-    first = failure.first
+def failure_fields(details: FailureDetails) -> dict[str, Any]:
+    """A distinct failure, as `summary.json` and the webhook have it.
+
+    The code and message are its first run's, and `damage` is its worst run's.
+    """
+    failure, first = details.failure, details.failure.first
     return {
         "system": first.signature.system,
         "name": failure.name,
-        "target": failure.target,
-        "damage": failure.damage,
+        "target": failure.targets[0],
+        "damage": damage(failure.worst),
         "severity": failure.severity,
         "promise": first.signature.promise,
         "code": first.signature.code,
         "message": first.message,
         "bug": failure.bug,
         "expected": failure.expected,
-        "runs": sum(rate.failed for rate in failure.rates),
+        "runs": failure.runs,
         "rates": [rate._asdict() for rate in failure.rates],
+        "damage_rates": [each._asdict() | {"rates": [r._asdict() for r in each.rates]} for each in failure.damage],
+        "cases": [_case(each) for each in details.cases],
         "groups": [group.id for group in failure.groups],
         "folder": first.folder,
     }
 
 
+def _case(smallest: SmallestCase) -> dict[str, Any]:
+    more = {"size": smallest.size, "speedup": smallest.rate.speedup, "test_runs": smallest.test_runs}
+    return msgspec.structs.asdict(smallest.case) | more
+
+
 def _advice(details: FailureDetails) -> dict[str, Any]:
     return {
-        "why": details.why,
+        "example": details.example._asdict(),
+        "why": details.example.why,
         "follow_up": f"{details.replay} {details.shrink}".strip(),
-        "smallest": details.smallest,
+        "smallest": details.example.folder if details.cases else "",
         "finding": details.finding and details.finding._asdict(),
         "next_steps": [step._asdict() for step in details.steps],
     }
@@ -122,7 +137,6 @@ def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
     covered = aggregate.of(system.backend, system.target).coverage
     return {
         "faults": covered.verified(),
-        "epochs": covered.epochs,
         "faults_by_kind": covered.faults,
         "without_leader": _distribution(covered.without_leader()),
         "elections": {after: _distribution(times) for after, times in covered.elections.items()},
@@ -170,6 +184,7 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str
         "rows_left_out": aggregate.rows_left_out,
         "unknowns": [_problem(problem) for problem in aggregate.unknowns],
         "harness": [_problem(problem) for problem in aggregate.harness],
+        "repeated": len(totals.repeats),
         "repeats": [
             {
                 "id": name,
@@ -178,9 +193,14 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str
                 "by": repeat.by,
                 "result": repeat.word,
             }
-            for name, repeat in totals.repeats.items()
+            for name, repeat in latest_repeats(totals).items()
         ],
     }
+
+
+def latest_repeats(totals: Totals) -> dict[str, RepeatedRun]:
+    """The repeated runs that outputs list."""
+    return dict(list(totals.repeats.items())[-PROBLEMS_MAX:])
 
 
 def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
@@ -309,7 +329,7 @@ def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowEl
         files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
         inputs = RunInputs(election.seed, election.servers, "", simulation, parameters)
         files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
-    return rerun_command(folder)
+    return rerun_command(resolve(folder))
 
 
 def date(at: float) -> str:

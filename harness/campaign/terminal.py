@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from onethrone.checker.results import format_duration
 from onethrone.harness.campaign import by_system
-from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.totals import Totals
 from onethrone.harness.common.columns import aligned
@@ -18,8 +17,8 @@ if TYPE_CHECKING:  # the controller reads no runs
 SHOWN_MAX = 8
 """Maximum number of systems in the status, and of failures in the result."""
 _HEADINGS = (
-    ("", "", "", "longest time", "longest time", "longest"),
-    ("verdict", "system", "failed", "without a leader", "without a write", "boot"),
+    ("", "", "", "", "longest time", "longest time", "longest"),
+    ("verdict", "system", "failed", "elections", "without a leader", "without a write", "boot"),
 )
 
 
@@ -30,7 +29,7 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
         numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown")}
         verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
         doing = ", ".join(dict.fromkeys(_activities(totals, backend, target)))
-        name = f"{names[target]}, simulated" if backend == SIMULATOR else names[target]
+        name = by_system.label(names[target], backend, by_system.speedups(plan).get(target, 1))
         lines.append(f"{name}: {verdicts} ({doing})" if doing else f"{name}: {verdicts}")
     more = [f"and {len(lines) - SHOWN_MAX} more"] if len(lines) > SHOWN_MAX else []
     return "\n".join([*lines[:SHOWN_MAX], *more])
@@ -44,35 +43,34 @@ def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
             yield f"shrinking {job.group}"
 
 
-def _table(systems: Sequence[by_system.SystemResult]) -> list[str]:
+def _table(results: CampaignResults) -> list[str]:
     """It has no empty column."""
     rows: list[tuple[str, ...]] = [*_HEADINGS]
-    for system in systems:
+    for system in results.verdict.systems:
         longest = system.counts.longest
         times_s = (longest.leaderless_s, longest.without_write_s, longest.boot_s)
         times = ("" if time_s is None else format_duration(time_s) for time_s in times_s)
-        rows.append((system.word, system.name, str(system.rate) if system.rate.runs else "no runs", *times))
+        failed, elections = str(system.rate) if system.rate.runs else "no runs", results.elections(system)
+        rows.append((system.word, system.name, failed, f"{elections:,}" if elections else "", *times))
     columns = [column for column in zip(*rows, strict=True) if any(column[len(_HEADINGS) :])]
     return [f"  {line}" for line in aligned(list(zip(*columns, strict=True))) if line] if columns else []
 
 
 def result(results: CampaignResults) -> str:
-    """The verdict, a line for each system, and each failure with its first command."""
+    """The verdict, a line for each system, what was not tested, and each failure with its first command."""
     verdict = results.verdict
-    lines = [verdict.sentence, "", *_table(verdict.systems)]
+    lines = [verdict.sentence, "", *_table(results)]
     if valid := [system for system in verdict.systems if system.checked]:
         lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
-    if limited := [system for system in verdict.systems if system.untestable.sentence and len(verdict.systems) > 1]:
-        lines += ["", *(f"{system.label}: {system.untestable.sentence}" for system in limited[:SHOWN_MAX])]
+    if results.gaps:
+        lines += ["", "Not tested:", *(f"  {gap.system}: {gap}" for gap in results.gaps)]
     if remarkable := [system for system in verdict.systems if system.counts.remarks]:
         lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
     lines += [f"\n{results.names[target]}: {finding.sentence}" for target, finding in results.known_errors.items()]
     for about in results.failures[:SHOWN_MAX]:
         failure = about.failure
-        facts = [about.why, about.finding.sentence if about.finding else "", about.shrink]
-        facts += [f"{step.label}: {step.command}" for step in about.steps[:1]]
-        lines += ["", f"{failure.name}, in {failure.rate}: {' '.join(failure.damage)}"]
-        lines += [f"  {fact}" for fact in facts if fact]
+        facts = [*about.lines(results.folder), *(f"{step.label}: {step.command}" for step in about.steps[:1])]
+        lines += ["", f"{failure.name} failed in {failure.rate}:", *(f"  {fact}" for fact in facts)]
     if len(verdict.failures) > SHOWN_MAX:
         lines += ["", f"The report has {len(verdict.failures) - SHOWN_MAX} more."]
     return "\n".join([*lines, ""])

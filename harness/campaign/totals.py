@@ -15,6 +15,7 @@ import msgspec
 from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.coverage import add_counts
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
@@ -59,12 +60,37 @@ class CountedJob(NamedTuple):
     runs: RunCounts
 
 
+Shelf = tuple[str, ...]
+"""Runs that compete for room on the disk (`harness.campaign.retention`)."""
+PASSING: Shelf = ()
+
+
+class KeptRun(NamedTuple):
+    """A run on hosts whose folder is still on disk."""
+
+    target: str
+    shelf: Shelf
+    bytes: int
+
+
+def shelf_of(job: Job, runs: RunCounts) -> Shelf:
+    """The shelf of a run on hosts."""
+    if runs.valid and not job.canary:
+        return PASSING
+    cause = "canary" if job.canary else "hosts" if runs.repeat else "harness" if runs.harness else runs.word
+    return job.target, cause, *runs.groups
+
+
 class Occurrences(msgspec.Struct):
     """The runs of one target, on one backend, that belong to a failure group."""
 
     runs: int = 0
     notable: list[Failure] = []
     """See `RunCounts.notable`; in the order in which they were counted."""
+    damage: dict[str, int] = {}
+    """Code of a violation -> number of these runs that had one."""
+    damage_known: int = 0
+    """Number of the runs that `damage` covers: earlier versions did not record it."""
 
 
 class FailureGroup(msgspec.Struct):
@@ -83,7 +109,7 @@ class FailureGroup(msgspec.Struct):
     saved: int = 0
     """Number of saved runs."""
     folders: list[str] = []
-    """The first of them."""
+    """Some of those that are still on disk."""
     follow_ups: dict[str, dict[str, Any]] = {}
     """The results of replay and shrink: see `FollowUp`."""
     worker: str = ""
@@ -199,6 +225,7 @@ class _EntryFields(msgspec.Struct):
     bytes: Measure = 0
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
+    kinds: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -220,6 +247,8 @@ class Totals:
         """Target -> the system of its latest run on hosts, with its version."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
+        self.kinds: dict[str, list[str]] = {}
+        """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -232,8 +261,10 @@ class Totals:
         """Kind -> number of planned runs and batches."""
         self.seeds = 0
         """Number of seeds assigned to the simulator."""
-        self.passing: dict[str, str] = {}
-        """The target of each passing run on hosts that is still on disk, by job id."""
+        self.sizes: dict[tuple[str, str], set[int]] = {}
+        """By backend and target, the numbers of servers in its completed runs."""
+        self.kept: dict[str, KeptRun] = {}
+        """By job id, in the order in which they were counted."""
         self.kept_bytes = 0
         """Size of everything that is still on disk."""
         self.largest: dict[str, int] = {}
@@ -256,6 +287,7 @@ class Totals:
         if kind == "session":
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
+            self.kinds = entry.get("kinds", {})
             self.stop_reason = None
             self.started_at = self.started_at or at
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
@@ -289,10 +321,15 @@ class Totals:
                 self.kept_bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
                 group.follow_ups[job.kind] = entry["said"]
         elif kind == "thin":
-            if entry["id"] not in self.passing:
-                raise JournalError(f"no entry before it counted {entry['id']} as a passing run that is kept")
-            del self.passing[entry["id"]]
-            self.kept_bytes -= entry["bytes"]
+            self._remove(entry["id"], entry["bytes"])
+
+    def _remove(self, name: str, freed_bytes: int) -> None:
+        """Forget the folder of a run.  Raises JournalError."""
+        if name not in self.kept:
+            raise JournalError(f"no entry before it counted {name} as a run that is kept")
+        for group in filter(None, map(self.groups.get, self.kept.pop(name).shelf)):
+            group.folders = [folder for folder in group.folders if not folder.startswith(f"runs/{name}/")]
+        self.kept_bytes -= freed_bytes
 
     def _pending_job(self, entry: dict[str, Any]) -> PendingJob:
         """The job that an entry is about.  Raises JournalError."""
@@ -312,6 +349,8 @@ class Totals:
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
         self.kept_bytes += runs.bytes
+        if job.backend == HOSTS and runs.bytes:
+            self.kept[job.id] = KeptRun(job.target, shelf_of(job, runs), runs.bytes)
         canary = (
             self.canary.setdefault(job.backend, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
         )
@@ -332,8 +371,8 @@ class Totals:
         elif job.repeats and not runs.aborted:
             self._replace(job, runs)
         self._count_failures(job, runs, at)
-        if job.backend == HOSTS and runs.valid and runs.bytes:
-            self.passing[job.id] = job.target
+        if runs.completed > runs.harness:
+            self.sizes.setdefault((job.backend, job.target), set()).add(job.servers)
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:
@@ -349,6 +388,8 @@ class Totals:
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
                 seen = group.occurrences.setdefault((job.backend, job.target), Occurrences())
                 seen.runs += count
+                seen.damage_known += count if runs.damage.get(key) else 0
+                add_counts(seen.damage, runs.damage.get(key, {}))
                 seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
                 if not seen.notable:  # an earlier version recorded only the first failure of the whole group
                     first = len(group.occurrences) == 1

@@ -231,16 +231,17 @@ def _lower(sentence: str) -> str:
 
 
 def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
-    """For each system that broke a promise: how often, and its worst damage."""
+    """For each system that broke a promise: how often, and how often it did its worst damage."""
     broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
-    for target, name in {system.target: system.name for system in broken}.items():
-        rates = " and ".join(system.rate.phrase for system in broken if system.target == target)
-        damage = next((f" {failure.damage[0]}" for failure in failures if failure.target == target), "")
-        yield f"{name} failed in {rates}.{damage}"
+    for name in dict.fromkeys(system.name for system in broken):
+        rates = [system.rate for system in broken if system.name == name]
+        failed = sum(rate.failed for rate in rates)
+        damage = next((f" {failure.damage[0].among(failed)}" for failure in failures if failure.name == name), "")
+        yield f"{name} failed in {by_system.describe_rates(rates)}.{damage}"
 
 
 def _runs_of(system: SystemResult, count: int) -> str:
-    return f"{quantity(count, 'simulated run' if system.backend == SIMULATOR else 'run')} of {system.name}"
+    return f"{quantity(count, system.rate.noun)} of {system.name}"
 
 
 def _list(parts: Sequence[str]) -> str:

@@ -25,6 +25,7 @@ from onethrone.harness.report import incident_text
 from onethrone.harness.report.markdown import status_of
 from onethrone.harness.report.next_steps import briefing
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.folder import resolve
 
 VERDICT_CASE = "the run is valid"
 VIOLATIONS_SHOWN = 10
@@ -74,7 +75,7 @@ def _story(path: Path, verdict: Verdict) -> str:
 
 def _pointers(path: Path) -> list[str]:
     report = report_path(path)
-    return [f"report: {report}" if report.is_file() else "", f"again: {rerun_command(path)}"]
+    return [f"report: {report}" if report.is_file() else "", f"again: {rerun_command(resolve(path))}"]
 
 
 def _add_promise(case: ET.Element, result: Result) -> None:

@@ -33,6 +33,7 @@ from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import DamageCard
 from onethrone.harness.report.wall_clock import WallClock
 from onethrone.harness.results import packed_run, version
+from onethrone.harness.results.folder import resolve
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
@@ -85,7 +86,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
         *_finding(view),
         "### Not shown" if verdict.reasons else "",
         "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
-        fenced([f"$ {rerun_command(path)}"], "console"),
+        fenced([f"$ {rerun_command(resolve(path))}"], "console"),
     ]
     return "\n\n".join(filter(None, parts)) + "\n"
 
@@ -212,7 +213,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
     """The commands name the run's pack, since the reader does not have its folder."""
     yield "### How to reproduce it" if verdict.valid is False else "### How to run it again"
     if not path.is_dir():
-        yield fenced([f"$ {rerun_command(path)}"], "console")
+        yield fenced([f"$ {rerun_command(resolve(path))}"], "console")
         return
     name = packed_run.name_of(path.resolve())
     yield "Make this file with `onethrone pack` and attach it. It holds the faults, the settings and all logs."

@@ -6,7 +6,8 @@
     valid      try another seed
     imported   run the guessed schedule; send it
 
-Every command works as it stands.  None gives consent to touch hosts: the reader adds that.
+Every command works as it stands, in the working directory: paths below that are relative.  None gives consent to touch
+hosts: the reader adds that.
 """
 
 from __future__ import annotations
@@ -30,10 +31,12 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.story import tell
+from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
 from onethrone.nemesis import SEED_MAX
 
+TRY_FIX = "Try the release with the fix"
 _STARVED = {"starved", "clock-error", "slow-boot"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
@@ -88,8 +91,26 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     return known if shown_in == promises[0] else known._replace(other_promise=shown_in)
 
 
-def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextStep]:
-    """The commands for a run, at least one.  `path` is its folder, or a bare history."""
+def where_to_run(path: Path) -> str:
+    """A sentence on the folder in which the commands about `path` work; empty if they work in any.
+
+    >>> where_to_run(Path("results/etcd/1")), where_to_run(Path("/srv/results"))
+    ('Run commands in the folder that contains results.', '')
+    """
+    path = resolve(path)
+    if path.is_absolute():
+        return ""
+    return f"Run commands in the folder that contains {path.parts[0]}." if path.parts else "Run commands in its folder."
+
+
+def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path | None = None) -> list[NextStep]:
+    """The commands for a run, at least one.
+
+    Args:
+        path: Its folder, or a bare history.
+        failure: A campaign's name for it, which `shrink`, `bisect` and `pack` accept.
+    """
+    path = resolve(path)
     if timeline.run and timeline.run.imported:
         return steps_after_import(path)
     folder = path if path.is_dir() else path.parent
@@ -99,7 +120,7 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
     if verdict.broken and needs_its_test(path, verdict.worst_first[0]):
         return [_step("Check it again (only your test can repeat it)", "check", str(folder)), *_to_send(folder)]
     if verdict.valid is False:
-        return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again)))
+        return list(_after_failure(folder, verdict, timeline, NextStep("Run it again", again), failure or folder))
     if not simulated and {reason.code for reason in verdict.unknown} & _STARVED:
         return [NextStep("Run it again on a less busy machine", again)]
     return [*([] if simulated else _with_other_faults(folder, verdict)), NextStep("Run it again", again)]
@@ -107,6 +128,7 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline) -> list[NextSte
 
 def steps_after_import(path: Path) -> list[NextStep]:
     """The commands for imported logs, at least one.  `path` is their folder, or a bare history."""
+    path = resolve(path)
     if not path.is_dir():
         return [_step("Write a report", "report", str(path))]
     if not ((path / "schedule.toml").exists() and (path / "plan.toml").exists()):
@@ -139,26 +161,40 @@ def _draws_faults(plan: Path) -> bool:
         return False
 
 
-def _after_failure(folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep) -> Iterator[NextStep]:
-    name, system, version = str(folder), verdict.run.get("system", ""), timeline.version
-    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
-    of_library = bool(version) and timeline.run is not None and version in timeline.run.libraries.values()
-    has_releases = of_library or (bool(version) and registry.has_releases(system))
-    finding = findings.match(verdict, timeline) if has_releases else None
-    if finding and finding.version_in(timeline) == version and (fix := finding.fix_for(version)):
-        release = ("--set", f"version={fix}") if of_library else ("--system", f"{system}@{fix}")
-        yield _step("Try the release with the fix", "run", "--schedule", name, *release)
+def _after_failure(
+    folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
+) -> Iterator[NextStep]:
+    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 and name == folder else []
+    if fix := release_with_fix(verdict, timeline):
+        system = f"{verdict.run.get('system', '')}@{fix}"
+        release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
+        yield _step(TRY_FIX, "run", "--schedule", str(folder), *release)
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
-        yield _step("Find the fewest faults that break it", "shrink", name, *worst)
+        yield _step("Find the fewest faults that break it", "shrink", str(name), *worst)
     yield again
-    if has_releases:
-        yield _step("Find the release that fixes it", "bisect", name, "--versions", f"{version}..")
-    yield from _to_send(folder)
+    if _has_releases(verdict, timeline):
+        yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
+    yield from _to_send(folder, name)
 
 
-def _to_send(folder: Path) -> Iterator[NextStep]:
+def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
+    """The release that fixes the known bug which a run resembles; empty if we know of none, or cannot fetch it."""
+    finding = findings.match(verdict, timeline) if _has_releases(verdict, timeline) else None
+    return finding.fix_for(timeline.version) if finding and finding.version_in(timeline) == timeline.version else ""
+
+
+def _has_releases(verdict: Verdict, timeline: Timeline) -> bool:
+    return _is_library(timeline) or (bool(timeline.version) and registry.has_releases(verdict.run.get("system", "")))
+
+
+def _is_library(timeline: Timeline) -> bool:
+    """Whether the run's version is that of its candidates' library."""
+    return bool(timeline.version) and timeline.run is not None and timeline.version in timeline.run.libraries.values()
+
+
+def _to_send(folder: Path, name: Path | None = None) -> Iterator[NextStep]:
     yield _step("Write a bug report", "report", str(folder), "--to", "md")
-    yield _step("Pack it for a colleague", "pack", str(folder))
+    yield _step("Pack it for a colleague", "pack", str(name or folder))
 
 
 def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> None:

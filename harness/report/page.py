@@ -29,7 +29,7 @@ from onethrone.harness.report.formatting import duration, format_value, thousand
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.results.folder import STAMP
+from onethrone.harness.results.folder import STAMP, resolve
 
 ENTRY = "main.js"
 """The module of static/ that imports the others."""
@@ -94,7 +94,8 @@ def _campaign_url(history: Path, report: Path) -> str:
 def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
     """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
     with warn_on_error(f"{folder}: the report cannot be written"):
-        write_report(folder, verdict, folder / "report.html", command or usual_command(folder), link_logs=link_logs)
+        again = command or usual_command(resolve(folder))
+        write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs)
 
 
 def start_time(history: Path) -> str:
@@ -125,6 +126,7 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
         "program": version.full(),
     }
     defaults = {"folder_url": "", "campaign_url": "", "election": AMONG_SERVERS, "lease": None, "incident": None}
+    defaults["where_to_run"] = ""
     return _PAGE.render({**defaults, **view, **context}, _script())
 
 

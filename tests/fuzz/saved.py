@@ -37,7 +37,7 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(campaign / name, folder / "night" / name)
-    outcome_sum.of(folder / "night", results.read(folder / "night").counted)  # it saves SUM
+    results.read(folder / "night")  # it saves SUM
 
 
 def _measurement(folder: Path) -> None:

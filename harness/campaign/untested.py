@@ -1,0 +1,146 @@
+"""What a campaign did not test, and why.  A green night is worth only what is not on this list.
+
+    faults      that the hosts or the system cannot do; that no run drew; that never took effect; that the plan lacks
+    promises    that cannot be judged; that no run put to the test
+    runs        sizes, fault sets and timeouts that got no run
+
+A target and its faster twin count together.  What holds for every system is said once:
+
+    etcd 3.4.23    the promises votes and stored: etcd does not log the data that it needs
+    All systems    the faults wipe and restore: not in the plan's fault sets
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from onethrone.checker import catalog
+from onethrone.checker.plural import join_with_and
+from onethrone.harness.campaign import by_system
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.by_system import SystemResult
+from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.journal import HOSTS
+from onethrone.harness.campaign.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.plan import CampaignPlan, Target
+from onethrone.harness.campaign.totals import Totals
+from onethrone.harness.campaign.verdict import CampaignVerdict
+from onethrone.nemesis.faults import KINDS, default_kinds
+
+ALL = "All systems"
+_NO_RUN = "no run was completed"
+
+Subject = Literal["fault", "promise", "size", "fault set", "timeouts", "everything"]
+
+
+class Gap(NamedTuple):
+    """Things of one sort that were not tested, for one reason."""
+
+    system: str
+    """Its label, or `ALL`."""
+    subject: Subject
+    names: tuple[str, ...]
+    why: str
+
+    @property
+    def what(self) -> str:
+        """Such as "the faults delay and reorder"."""
+        names = join_with_and(list(self.names))
+        own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
+        return own.get(self.subject) or f"the {self.subject}{'s' * (len(self.names) > 1)} {names}"
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[Gap]:
+    """The gaps of each system in the order of the verdict, and then those that all have."""
+    targets = {target.name: target for target in plan.targets}
+    twins: dict[str, list[SystemResult]] = {}
+    for row in verdict.systems:
+        if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
+            twins.setdefault(by_system.label(row.name, row.backend, 1), []).append(row)
+    untested = {
+        system: list(_of_system(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
+        for system, rows in twins.items()
+    }
+    first = next(iter(untested.values()), [])
+    common = [item for item in first if len(untested) > 1 and all(item in items for items in untested.values())]
+    own = (_grouped(system, (item for item in items if item not in common)) for system, items in untested.items())
+    return [gap for of_system in (*own, _grouped(ALL, common)) for gap in of_system]
+
+
+def by_label(all_gaps: Iterable[Gap]) -> dict[str, list[Gap]]:
+    """The gaps of each system."""
+    of_system: dict[str, list[Gap]] = {}
+    for gap in all_gaps:
+        of_system.setdefault(gap.system, []).append(gap)
+    return of_system
+
+
+_Item = tuple[Subject, str, str]
+"""The subject, its name, and why it was not tested."""
+
+
+def _grouped(system: str, items: Iterable[_Item]) -> list[Gap]:
+    names: dict[tuple[Subject, str], list[str]] = {}
+    for subject, name, why in items:
+        names.setdefault((subject, why), []).append(name)
+    return [Gap(system, subject, tuple(filter(None, same)), why) for (subject, why), same in names.items()]
+
+
+def _of_system(
+    plan: CampaignPlan,
+    target: Target,
+    rows: Sequence[SystemResult],
+    totals: Totals,
+    outcomes: OutcomeSum,
+    verdict: CampaignVerdict,
+) -> Iterator[_Item]:
+    untestable, covered = rows[0].untestable, Coverage()
+    for row in rows:
+        covered.add(outcomes.of(row.backend, row.target).coverage)
+    if not any(row.counts.completed for row in rows):
+        yield "everything", "", _NO_RUN
+        return
+    yield from _runs(plan, target, rows, totals)
+    yield from (("fault", kind, why) for kind, why in untestable.faults.items())
+    fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
+    planned = (rows[0].backend == HOSTS and totals.kinds.get(target.name)) or set().union(*fault_sets)
+    yield from (item for item in _faults(planned, covered) if item[1] not in untestable.faults)
+    yield from (("promise", name, why) for name, why in untestable.promises.items())
+    if tested := _tested(rows, verdict):
+        for name in catalog.promises_of(catalog.election_of(tested)):
+            if name not in tested and name not in untestable.promises:
+                yield "promise", name, "never put to the test"
+
+
+def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
+    backend = rows[0].backend
+    yield from (
+        ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
+    )
+    ran = {size for row in rows for size in totals.sizes.get((backend, row.target), ())}
+    fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
+    for size in sorted(set(target.servers) - ran):
+        yield "size", str(size), _NO_RUN if backend != HOSTS or size in fitting else "there are too few hosts"
+    for name in plans.fault_sets_of(plan, target):
+        counts = [totals.by_target.get((backend, row.target, name)) for row in rows]
+        if not any(runs and runs.completed for runs in counts):
+            yield "fault set", name, _NO_RUN
+
+
+def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
+    missing = [kind for kind in KINDS if kind not in covered.faults]
+    yield from (("fault", kind, "never took effect") for kind in missing if kind in covered.refused)
+    missing = [kind for kind in missing if kind not in covered.refused]
+    yield from (("fault", kind, "never drawn") for kind in missing if kind in planned)
+    yield from (("fault", kind, "not in the plan's fault sets") for kind in missing if kind not in planned)
+
+
+def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
+    """The promises that held or broke in some run.  Empty if an earlier version did not record which ones held."""
+    held = {name for row in rows for name in row.counts.checked}
+    failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
+    return held and held | {damage.promise for failure in failures for damage in failure.damage}
