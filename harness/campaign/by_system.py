@@ -197,12 +197,16 @@ def _title(promise: str, code: str, example: Failure) -> str:
 
 def speedups(plan: CampaignPlan) -> dict[str, float]:
     """What each target's timeouts are divided by."""
-    return {target.name: 1 for target in plan.targets}
+    return {target.name: target.speedup or 1 for target in plan.targets}
 
 
 def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
     """All targets, each together with its faster twins, which follow it."""
-    return [(name,) for name in dict.fromkeys([*(key[1] for key in totals.by_target), *speedups(plan)])]
+    originals = {target.name: target.twin_of or target.name for target in plan.targets}
+    same: dict[str, list[str]] = {}
+    for name in dict.fromkeys([*(target for _, target, _ in totals.by_target), *originals]):
+        same.setdefault(originals.get(name, name), []).append(name)
+    return [tuple(sorted(targets, key=original.__ne__)) for original, targets in same.items()]
 
 
 def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:

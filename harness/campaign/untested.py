@@ -121,6 +121,8 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
     yield from (
         ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
     )
+    if all(row.speedup > 1 for row in rows):
+        yield "timeouts", "your own", "the campaign is too short for such runs" if target.twin_of else "not in the plan"
     ran = {size for row in rows for size in totals.sizes.get((backend, row.target), ())}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):
