@@ -36,6 +36,7 @@ Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
 from __future__ import annotations
 
+import difflib
 import importlib
 import pkgutil
 import random
@@ -156,6 +157,18 @@ def is_refusal(name: str) -> bool:
     return name in KINDS and KINDS[name].refuses
 
 
+def kind_hint(word: str) -> str:
+    """The end of a sentence that refuses `word` as a kind.  It guesses only at a typo, and never a loss of data.
+
+    >>> kind_hint("kil"), kind_hint("restart"), kind_hint("new-ip") == kind_hint("swipe")
+    (' (did you mean kill?)', ' (did you mean stop?)', True)
+    """
+    harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
+    if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
+        return f" (did you mean {harmless[close[0]]}?)"
+    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as DNS or new members)"
+
+
 def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
     """The kinds that are drawn in any of these places when none are asked for."""
     return [name for name, kind in KINDS.items() if kind.drawn & where]
@@ -253,7 +266,7 @@ def mistakes(fault: Fault) -> list[FaultError]:
 def _mistakes(fault: Fault, kind: Kind | None) -> list[FaultError]:
     errors = []
     if kind is None:
-        errors.append(FaultError("kind", f"there is no kind {fault.kind!r}; there are: {', '.join(KINDS)}"))
+        errors.append(FaultError("kind", f"there is no kind {fault.kind!r:.50}{kind_hint(fault.kind)}"))
     if not _ID.fullmatch(fault.id):
         errors.append(FaultError("id", f"{fault.id!r} is not an id of at most 64 letters, digits and _"))
     if not 0 <= fault.at_s < 1e7:

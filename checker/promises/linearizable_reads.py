@@ -134,7 +134,7 @@ def _remark(summary: PromiseSummary) -> str:
         refused = stats["refused_by_cut_off_leaders"]
         held = f"None of {plural(stats['checked'], 'read')} was stale ({stats['met_a_fault']:,} met a fault)"
         if refused:
-            return f"{held}, and a cut-off {words.leader} left {refused} more unanswered."
+            return f"{held}, and a cut-off {words.leader} rightly refused {refused} more."
         return f"{held}, but no cut-off {words.leader} had to refuse one."
     if result.judged or "longest_stale_s" not in stats:
         return ""

@@ -1,7 +1,7 @@
 """What the outputs say about a failure, beyond the journal: its smallest cases, one run of it, and what to do next.
 
 Rates are about all runs of a failure.  Damage with numbers, a cause and a story are about one run, so all three come
-from the same one, the *example*: a run of the smallest case of the worst promise that has one, or else the worst run.
+from the same one, the *example*: a run of the smallest case, or else the worst run.
 The commands are those of that run's own report (`harness.report.next_steps`).
 """
 
@@ -24,13 +24,14 @@ from onethrone.harness.campaign.by_system import DamageRate, Rate, SystemFailure
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.totals import Case, FailureGroup, FollowUp, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
+from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.pytest_file import runs_needed
 from onethrone.harness.report import next_steps as steps
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
 from onethrone.harness.report.story import NO_STORY, Story, story_of
-from onethrone.harness.results.folder import resolve
+from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.verdict_file import recheck
 
 READ_MAX = 12
@@ -151,18 +152,18 @@ def _details(
     groups = [group for group in failure.groups if group.target in failure.targets]  # follow-ups are of a first run
     promises = _promises(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
     cases = [promise.smallest for promise in promises if promise.smallest]
-    told = next((each for each in cases if each.case.run), cases[0] if cases else None)
+    told = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
     shrinks = {group.id: group.follow_ups["shrink"] for group in groups if "shrink" in group.follow_ups}
     best = min(shrinks.values(), key=lambda each: (not each["ok"], each.get("status") == "covered"), default={})
     shrink = shrinks[told.group] if told else best
     first, worst = kept(campaign, failure.first.folder), kept(campaign, failure.worst.folder)
-    group = told.group if told else next((group.id for group in groups if group.failure.folder == worst), "")
-    name = campaign / "failures" / group if group and failure.rates[0].backend == HOSTS else None
+    name = campaign / FAILURES / groups[0].id if groups and (told or worst == first) else None
     of_worst = _read(campaign, worst, read_runs, None if told else name)
     of_case = _read(campaign, told.case.run, read_runs, name, told.case.promise) if told else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
-    if told and name and shrink.get("complete") is False:
-        commands.append(NextStep("Shrink it further", shlex.join(["onethrone", "shrink", str(name)])))
+    if told and shrink.get("complete") is False and told.rate.backend == HOSTS:
+        resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
+        commands.append(NextStep("Go on testing and shrinking", shlex.join(resume)))
     # One run of a schedule that fails only now and then cannot show a fix.
     commands += [step for step in of_case.steps or of_worst.steps if step.label != steps.TRY_FIX]
     saved = (kept(campaign, folder) for group in groups for folder in group.folders)
@@ -237,8 +238,8 @@ def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> 
         return
     test = campaign / quickest.case.test
     if fix:
-        files = (path for path in sorted(test.parent.glob("*.toml")) if not path.name.startswith("test_"))
-        command = ["pytest", str(test), "--onethrone-system", f"{next(files, system)}@{fix}"]
+        own = (path for path in sorted(test.parent.glob("*.toml")) if not path.name.startswith("test_"))
+        command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
     yield NextStep(f"Run the test of {quickest.case.promise}", shlex.join(["pytest", str(test)]))
 
@@ -254,12 +255,7 @@ def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFi
 
 def kept(campaign: Path, folder: str) -> str:
     """`folder` if it is in the campaign's folder, or else "": it may be gone, and a journal may come from anybody."""
-    try:
-        path = (campaign / folder).resolve()
-        inside = not Path(folder).is_absolute() and path.is_relative_to(campaign.resolve()) and path.is_dir()
-    except (OSError, RuntimeError, ValueError):
-        return ""
-    return folder if inside else ""
+    return folder if files.below(campaign, folder) else ""
 
 
 def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None, promise: str = "") -> _Reading:

@@ -11,6 +11,7 @@ stands for its first failing run.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -57,7 +58,7 @@ def _latest_campaign(all_results: Path, name: str) -> Path:
 
 def _own_groups(failure: SystemFailure) -> list[FailureGroup]:
     """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
-    return [group for group in failure.groups if group.target == failure.target]
+    return [group for group in failure.groups if group.target in failure.targets]
 
 
 def _run(campaign: Path, failure: SystemFailure) -> Path | None:
@@ -71,7 +72,7 @@ def _run(campaign: Path, failure: SystemFailure) -> Path | None:
     return next(filter(None, (files.below(campaign, name) for name in names)), None)
 
 
-def _no_single_failure(campaign: Path, name: str, failures: list[SystemFailure]) -> UsageError:
+def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailure]) -> UsageError:
     if not failures:
         remedy = f"Its runs are in {campaign / 'runs'}."
         return UsageError("this campaign has no failure; give one of its runs", where=str(campaign), remedy=remedy)

@@ -67,7 +67,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
@@ -650,9 +650,7 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
         problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
     for fault_set, kinds in plan.fault_sets.items():
         problems += [
-            Problem("fault_sets", fault_set, f"there is no {k!r}{did_you_mean(k, KINDS)}")
-            for k in kinds
-            if k not in KINDS
+            Problem("fault_sets", fault_set, f"there is no {k!r}{kind_hint(k)}") for k in kinds if k not in KINDS
         ]
     names = [target.name for target in plan.targets]
     problems += [
@@ -715,7 +713,7 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += [
-        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
+        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{kind_hint(kind)}")
         for kind in plan.hosts.unsupported_faults
         if kind not in KINDS
     ]

@@ -9,8 +9,13 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.common import exit_codes
+from onethrone.harness.common import exit_codes, provenance
 from onethrone.harness.results.best_effort import warn_on_error
+
+_FOR_RUNS = (
+    "Two single runs differ mostly by chance. To compare systems or settings, use `onethrone failover --system A,B`.\n"
+    "  To compare releases under the faults of a run, use `onethrone bisect RUN --versions A,B`."
+)
 
 
 @click.command()
@@ -37,7 +42,8 @@ def compare(before: Path, after: Path, out: Path | None, as_json: bool) -> int:
 
     for folder in (before, after):
         if not (folder / journal.FILE).is_file():
-            raise UsageError(f"this is not a campaign's folder: there is no {journal.FILE} in it", where=str(folder))
+            message = f"this is not a campaign's folder: there is no {journal.FILE} in it"
+            raise UsageError(message, where=str(folder), remedy=_FOR_RUNS if provenance.is_run(folder) else "")
     comparison = comparing.compare(before, after)
     page = ""
     with warn_on_error("the page cannot be written; choose another folder with --out"):

@@ -326,7 +326,9 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         click.echo(f"send:  onethrone pack {shlex.quote(str(folder))}")
         for case in cases.values():
             rate = f"{case.failures} of {plural(case.runs, 'run')}"
-            click.echo(f"also:  {case.promise} breaks with {plural(len(case.faults), 'fault')}, in {rate}: {case.folder}")
+            click.echo(
+                f"also:  {case.promise} breaks with {plural(len(case.faults), 'fault')}, in {rate}: {case.folder}"
+            )
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 

@@ -1,8 +1,8 @@
 """The folder of a smallest case on hosts.
 
-    schedule.json   plan.toml    `onethrone run --schedule FOLDER` runs it again
-    test/                        the same as a pytest file (`harness.experiments.pytest_file`)
-    failing                      a link to a run that failed
+schedule.json   plan.toml    `onethrone run --schedule FOLDER` runs it again
+test/                        the same as a pytest file (`harness.experiments.pytest_file`)
+failing                      a link to a run that failed
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, registry
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis.faults import KINDS, conflicts
+from onethrone.nemesis.faults import KINDS, conflicts, kind_hint
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
 
 Server = TypeVar("Server", str, int)
@@ -49,7 +49,7 @@ def problems(plan: Plan) -> list[Problem]:
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
     result += [
-        Problem("nemesis", "kinds", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
+        Problem("nemesis", "kinds", f"there is no {kind!r}{kind_hint(kind)}")
         for kind in plan.nemesis.kinds
         if kind not in KINDS
     ]

@@ -36,6 +36,8 @@ def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: Text = OPTION) -> P
     name, version, changes = ensemble.default or SystemSpec(plan.system)
     absolute = functools.partial(registry.absolute, folder=Path())
     with _in_option(str(ensemble), where):
+        if changes and "=" not in changes[0] and not registry.file_of(name) and name not in registry.names():
+            raise registry.no_such_system(str(ensemble.default))  # its slash belongs to a path, or to an image
         name = absolute(name)
         for system in ensemble.by_host.values():
             registry.load(notation.name_in(system))

@@ -270,11 +270,7 @@ def _with_usual_targets(fault: Fault) -> Fault:
 
 
 def _explain(fault: Fault, error: faults.FaultError) -> str:
-    """For a misspelled kind or target, the closest one says more than the list of all."""
-    if error.field == "kind":
-        meant = next((name for name, kind in KINDS.items() if fault.kind in kind.synonyms), fault.kind[:50])
-        closest = toml.did_you_mean(meant, KINDS)
-        return f"there is no kind {fault.kind!r:.50}{closest}"
+    """For a misspelled target, the closest one says more than the list of all."""
     if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
         return f"there is no target {fault.targets!r:.50}{closest}; a host is host:NAME, and an earlier fault is @ID"

@@ -108,13 +108,13 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
 
     Args:
         path: Its folder, or a bare history.
-        failure: A campaign's name for it, which `shrink`, `bisect` and `pack` accept.
+        failure: A campaign's name for it, which commands accept in place of its folder.
     """
     path = resolve(path)
     if timeline.run and timeline.run.imported:
         return steps_after_import(path)
     folder = path if path.is_dir() else path.parent
-    simulated, again = (folder / "simulated.json").exists(), rerun_command(path)
+    simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check it again", again)]
     if verdict.broken and needs_its_test(path, verdict.worst_first[0]):
@@ -164,17 +164,17 @@ def _draws_faults(plan: Path) -> bool:
 def _after_failure(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:
-    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 and name == folder else []
+    worst = ["--promise", verdict.worst_first[0].promise] if len(verdict.broken) > 1 else []
     if fix := release_with_fix(verdict, timeline):
         system = f"{verdict.run.get('system', '')}@{fix}"
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
-        yield _step(TRY_FIX, "run", "--schedule", str(folder), *release)
+        yield _step(TRY_FIX, "run", "--schedule", str(name), *release)
     if verdict.counts.get("faults_verified") and not is_shrunk(folder):
         yield _step("Find the fewest faults that break it", "shrink", str(name), *worst)
     yield again
     if _has_releases(verdict, timeline):
         yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
-    yield from _to_send(folder, name)
+    yield from _to_send(name)
 
 
 def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
@@ -192,9 +192,9 @@ def _is_library(timeline: Timeline) -> bool:
     return bool(timeline.version) and timeline.run is not None and timeline.version in timeline.run.libraries.values()
 
 
-def _to_send(folder: Path, name: Path | None = None) -> Iterator[NextStep]:
+def _to_send(folder: Path) -> Iterator[NextStep]:
     yield _step("Write a bug report", "report", str(folder), "--to", "md")
-    yield _step("Pack it for a colleague", "pack", str(name or folder))
+    yield _step("Pack it for a colleague", "pack", str(folder))
 
 
 def refuse_if_it_needs_its_test(folder: Path, promise: str, command: str) -> None:

@@ -25,13 +25,12 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.causes import crashes, elections, leases, reads, surroundings, waits, writes
-from onethrone.harness.report.causes.lines import Diagnosis, StoryLine
+from onethrone.harness.report.causes.lines import FAULTS_MAX, Diagnosis, StoryLine
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.report.narrative import describe_note, describe_op
 
 LINES_MAX = 5
-FAULTS_MAX = 2
 NEAR_NS = 15_000_000_000
 """A fault that took effect at most this long before the harm is shown together with it."""
 MARGIN_MIN_NS = 100_000_000

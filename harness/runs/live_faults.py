@@ -18,7 +18,7 @@ from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import SEED_MAX, storm, target_lists
-from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts
+from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
@@ -170,4 +170,4 @@ class LiveFaults:
     def _check_names(self, kinds: Collection[str]) -> None:
         for kind in kinds:
             if kind not in KINDS:
-                raise UsageError(f"there is no kind {kind!r} of fault; there are: {', '.join(KINDS)}")
+                raise UsageError(f"there is no kind {kind!r} of fault{kind_hint(kind)}")

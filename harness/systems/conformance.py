@@ -22,9 +22,9 @@ from typing import Any, TypeVar
 
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.common.toml import Problem, did_you_mean
+from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
-from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.faults import KINDS, kind_hint
 from onethrone.nemesis.grudges import SHAPES
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
@@ -65,7 +65,7 @@ def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iter
     for number, limit in enumerate(limits or (), 1):
         at = f"{table}{'.' * bool(table)}known_limits {number}"
         if limit.kind not in KINDS:
-            yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{did_you_mean(limit.kind, KINDS)}")
+            yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{kind_hint(limit.kind)}")
         elif KINDS[limit.kind].effect in ("down", "paused", "-"):
             yield Problem(at, "kind", f"{limit.kind} leaves nothing gray, so no limit can cover it")
         elif KINDS[limit.kind].shaped and limit.shape not in SHAPES:

@@ -29,6 +29,10 @@ from onethrone.harness import UsageError
 FILE = ".toml"
 """The suffix of a TOML system."""
 
+NO_IMAGES = (
+    "Onethrone runs no Compose file or image (docs/limits.md); see docs/writing-a-system.md"
+)
+
 _EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
 _SYSTEM = re.compile(r"([^=]*?\.toml|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
 _HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
@@ -68,7 +72,9 @@ def parse(text: str) -> SystemSpec:
         return SystemSpec(text)
     match = _SYSTEM.fullmatch(text)
     if match is None:
-        raise UsageError(f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml")
+        raise UsageError(
+            f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. {NO_IMAGES}"
+        )
     name, version, settings = match.groups("")
     return SystemSpec(name, version, tuple(_NEXT_SETTING.split(settings)) if settings else ())
 

@@ -31,6 +31,7 @@ from onethrone.harness.systems import conformance
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.systems.notation import NO_IMAGES
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
@@ -125,6 +126,13 @@ allow_imports = _WorkingDirectory().allow
 """Lets Python find this module of the user's in a folder, and the modules beside it."""
 
 
+def no_such_system(name: str) -> UsageError:
+    """The error for a name that stands for no system."""
+    known = f"there are: {', '.join(names())}; a plug-in of yours is MODULE:CLASS, or FILE.toml"
+    is_word = name.replace("-", "_").isidentifier()
+    return UsageError(f"there is no {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
+
+
 @cache
 def load(name: str) -> type[System]:
     """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or is no system."""
@@ -138,10 +146,8 @@ def load(name: str) -> type[System]:
     target = name if ":" in name else _plug_ins().get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"there is no {name!r} (did you mean the file {name}{FILE}?)")
-    if target is None:
-        raise UsageError(
-            f"there is no {name!r} (there are: {', '.join(names())}; a plug-in of yours is MODULE:CLASS, or FILE.toml)"
-        )
+    if target is None or target.partition(":")[2][:1].isdigit():  # no class, but the tag of an image
+        raise no_such_system(name)
     module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
         raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
@@ -151,7 +157,8 @@ def load(name: str) -> type[System]:
         try:
             imported = importlib.import_module(module)
         except ImportError as error:
-            raise UsageError(f"{name!r} cannot be imported: {error}") from None
+            hint = f". {NO_IMAGES}" if error.name == module and attribute.islower() else ""  # "redis:latest"
+            raise UsageError(f"{name!r} cannot be imported: {error}{hint}") from None
     if name in _built_ins():
         classes = {own.lower(): own for own, _ in inspect.getmembers(imported, inspect.isclass)}
         attribute = classes.get(attribute.lower(), attribute)

@@ -186,7 +186,7 @@ def test_the_deposed_leader_is_found_in_the_group_that_clients_use(tmp_path: Pat
 @pytest.mark.parametrize(
     ("server", "at", "phrase"),
     [
-        ("n3", 2.1, "and a cut-off leader left 1 more unanswered"),
+        ("n3", 2.1, "and a cut-off leader rightly refused 1 more"),
         ("n3", 1.9, "but no cut-off leader had to refuse one"),
         ("n3", 3.6, "but no cut-off leader had to refuse one"),
         ("n2", 3.2, "but no cut-off leader had to refuse one"),

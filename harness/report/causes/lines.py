@@ -18,6 +18,9 @@ from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import on_port
 
+FAULTS_MAX = 2
+"""Maximum number of faults in a story."""
+
 QUOTE_MAX = 90
 """Maximum length of a server's own words in a line."""
 LATER_NS = 2_000_000_000
@@ -139,7 +142,10 @@ def elected_line(group: Group, leadership: Leadership, detail: str = "") -> Stor
 
 
 def regression_lines(group: Group, regressions: Iterable[Regression]) -> list[StoryLine]:
-    """A line for each server's first regression, in the same order.  Servers that one fault took down share a line."""
+    """A line for each server's first regression, in the same order.  Servers that one fault took down share a line.
+
+    A story has room for `FAULTS_MAX` of these, so the first line also names the servers of the others.
+    """
     firsts: dict[str, Regression] = {}
     for regression in regressions:
         firsts.setdefault(regression.after.host, regression)
@@ -147,7 +153,11 @@ def regression_lines(group: Group, regressions: Iterable[Regression]) -> list[St
     for host, regression in firsts.items():
         hit = group.took_down(regression.down) if regression.down else None
         together.setdefault((hit.fault.id if hit else host, regression.what), []).append(regression)
-    return [_regression_line(group, shared) for shared in together.values()]
+    lines = [_regression_line(group, shared) for shared in together.values()]
+    untold = [each for shared in list(together.values())[FAULTS_MAX:] for each in shared if each.down]
+    if hosts := sorted(each.after.host for each in untold if each.what == regressions[0].what):
+        lines[0] = lines[0]._replace(text=f"{lines[0].text}; a restart does the same to {join_names(hosts)}")
+    return lines
 
 
 def _regression_line(group: Group, regressions: Sequence[Regression]) -> StoryLine:

@@ -131,6 +131,15 @@ const describeMajority = (cluster) => {
   return `A majority is up and connected: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
+/* Two leaders are no violation while one has a lower epoch, but a reader has to be told. */
+const describeOldLeader = (t, cluster) => {
+  const leaders = run.lanes.filter((lane) => stateOf(lane, t).established && !isDown(lane, t, cluster));
+  const epochs = leaders.map((lane) => stateOf(lane, t).epoch);
+  const old = leaders.filter((_, n) => epochs[n] >= 0 && epochs[n] < Math.max(...epochs));
+  const names = old.map((lane) => lane.host.name).join(' and ');
+  return names && ` ${names} still ${old.length > 1 ? 'lead' : 'leads'} in an earlier ${run.words.epoch}.`;
+};
+
 /* Calls `listener` with the time whenever the instant changes, be it under the pointer or pinned. */
 const listeners = [];
 export const onInstant = (listener) => listeners.push(listener);
@@ -142,7 +151,7 @@ export const drawInstant = (t) => {
   for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
-  const status = run.lease ? describeLease(t, cluster) : describeMajority(cluster);
+  const status = run.lease ? describeLease(t, cluster) : describeMajority(cluster) + describeOldLeader(t, cluster);
   byId('instant-status').textContent = run.incident ? describeLeader(t) : status;
   if (!run.incident) drawGraph(t, cluster); // logs do not show the links
   drawTable(t, cluster);
