@@ -32,7 +32,7 @@ REPORTED_ERRORS_MAX = 200
 PERIODS_MAX = 1000
 SUMMARY_MAX = 400
 """Maximum number of characters of a run's summary in its row."""
-VERDICTS = ("invalid", "unknown", "valid", "aborted")
+VERDICTS = ("invalid", "unknown", "unconfirmed", "valid", "aborted")
 
 
 class HostRunRow(msgspec.Struct):

@@ -75,8 +75,9 @@ def _gaps(names: Collection[str]) -> dict[str, int]:
 
 
 def _needed(totals: Totals) -> Iterator[str]:
-    """The runs that stand for a failure, and those from which other jobs start."""
+    """The runs that stand for a failure or a remark, and those from which other jobs start."""
     folders = [pending.job.run for pending in totals.pending.values()]
+    folders += [each.folder for runs in totals.by_target.values() for each in (runs.suspected, runs.misses)]
     for group in totals.groups.values():
         folders += [failure.folder for seen in group.occurrences.values() for failure in seen.notable]
         folders += [result.get("source", "") for result in group.follow_ups.values()]

@@ -16,6 +16,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.coverage import add_counts
+from onethrone.harness.campaign.fast_findings import Confirmations
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
@@ -45,6 +46,8 @@ class RunCounts(Tally):
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    codes: list[str] = msgspec.field(default_factory=list)
+    """Of a run that confirms a fast one: the codes of its violations."""
 
     def add(self, other: Self) -> None:
         self.harness += other.harness
@@ -255,6 +258,7 @@ class Totals:
         self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, RepeatedRun] = {}
         """By the id of the run that needed one."""
+        self.confirmations = Confirmations()
         self.aborted: dict[str, Job] = {}
         """By id, the aborted runs on hosts that have not been planned again."""
         self.assigned: dict[str, int] = {}
@@ -345,7 +349,7 @@ class Totals:
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
             self.aborted.pop(job.replaces, None)
-            if not (job.canary or job.repeats or job.replaces):
+            if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
 
@@ -373,11 +377,18 @@ class Totals:
             self.repeats[job.id] = RepeatedRun(job, runs)
         if job.repeats and not runs.aborted:
             self._replace(job, runs)
-        elif job.backend == HOSTS and runs.aborted and not job.repeats:
+        elif job.backend == HOSTS and runs.aborted and not job.is_repeat:
             self.aborted[job.id] = job
         self._count_failures(job, runs, at)
         if runs.completed > runs.harness:
             self.sizes.setdefault((job.backend, job.target), set()).add(job.servers)
+        self._count_suspected(job, runs)
+
+    def _count_suspected(self, job: Job, runs: RunCounts) -> None:
+        self.confirmations.note(job, runs.suspected)
+        if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
+            fast, result = self.confirmations.settle(job.confirms, runs.codes)
+            self.by_target[fast.backend, fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:
@@ -411,6 +422,7 @@ class Totals:
         if job.canary:
             return runs
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key
             if key not in self.groups and key not in {new.signature.key for new in runs.new}:
