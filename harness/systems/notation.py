@@ -29,9 +29,7 @@ from onethrone.harness import UsageError
 FILE = ".toml"
 """The suffix of a TOML system."""
 
-NO_IMAGES = (
-    "Onethrone runs no Compose file or image (docs/limits.md); see docs/writing-a-system.md"
-)
+NO_IMAGES = "Onethrone runs no Compose file or image (docs/limits.md); see docs/writing-a-system.md"
 
 _EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
 _SYSTEM = re.compile(r"([^=]*?\.toml|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import shutil
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.summary import LongestTimes
+from onethrone.checker.vocabulary import RAFT, ZAB
+from onethrone.harness.campaign import forecast
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, SimulatorSection, Target
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import TIME_UP
+from onethrone.harness.campaign.totals import TIME_UP, Case, FollowUp
+from onethrone.nemesis.faults import default_kinds
+from tests.support.paths import FINDINGS
 
 PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
 
@@ -69,17 +76,18 @@ def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome
     damage = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
     outcome = JobOutcome(invalid=1)
     signature = Signature(str(catalog.promise_of(codes[0])), codes[0], system)
-    outcome.failed(Failure(signature, "it broke", seed, 1.5, damage=damage, codes=worst_first))
+    words = ZAB if system == "onethrone" else RAFT
+    outcome.failed(Failure(signature, "it broke", seed, 1.5, damage=damage, codes=worst_first, words=words))
     return outcome
 
 
-def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str, JobOutcome]) -> Path:
+def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str, JobOutcome], **session: Any) -> Path:
     """A campaign whose runs on hosts, each of the named target, were counted as a controller counts them."""
     plan = msgspec.structs.replace(PLAN_OF_ONE, targets=targets)
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     state = CampaignState(folder, plan, lambda _: None)
-    state.append("session", pid=1, length_s=9)
+    state.append("session", pid=1, length_s=9, **session)
     for number, (target, outcome) in enumerate(runs, 1):
         job = Job(f"h{number:05}", "hosts", "lab:3", target, 3, "all", number, system=plan.target(target).system)
         (folder / "runs" / job.id).mkdir(parents=True)
@@ -89,3 +97,49 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
     state.append("over", why=TIME_UP)
     state.close()
     return folder
+
+
+TWINS = tuple(
+    Target(name=name + ending, system=name, on=("hosts",), speedup=speedup, twin_of=name if speedup else None)
+    for name in ("pysyncobj", "etcd")
+    for ending, speedup in (("-fast", 5.0), ("", None))
+)
+FORGETS = ("epoch-decreased", "vote-forgotten")
+LOSES = (*FORGETS, "double-vote", "epoch-reused", "two-leaders", "lost-write")
+
+
+def run_of_twin(target: str, *codes: str) -> tuple[str, JobOutcome]:
+    """A run of one of `TWINS` with 12 elections, in which most kinds of fault were drawn."""
+    system = target.removesuffix("-fast")
+    outcome = failing(*codes, system=system) if codes else JobOutcome(valid=1)
+    outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
+    outcome.coverage = Coverage({kind: {"leader": 1} for kind in default_kinds()[:-2]}, {"disk-slow": 1}, epochs=12)
+    outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
+    outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)
+    return target, outcome
+
+
+def night_with_twins(folder: Path) -> Path:
+    """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, and two promises have a smallest case.  etcd holds."""
+    runs = [run_of_twin("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
+    runs += [run_of_twin("pysyncobj", *FORGETS), *map(run_of_twin, ("pysyncobj", "etcd", "etcd-fast"))]
+    runs[0][1].failures[0].folder = "runs/h00001"
+    plan = msgspec.structs.replace(PLAN_OF_ONE, targets=TWINS)
+    untestable = msgspec.to_builtins(forecast.untestable(plan))
+    counted_campaign(folder, TWINS, *runs, untestable=untestable, kinds=forecast.kinds(plan))
+    kill = "kill (leader) for 0.5 s"
+    cases = [_case(folder, "durability", 4 * [kill], 1), _case(folder, "epochs", [kill], 3)]
+    with contextlib.closing(CampaignJournal(folder)) as journal:
+        result = FollowUp(ok=True, message="Shrunk.", status="shrunk", complete=True, cases=cases)
+        journal.write("count", id="g1-shrink", said=msgspec.to_builtins(result))
+    return folder
+
+
+def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Case:
+    folder = f"failures/g1/small/cases/{promise}"
+    case = Case(promise, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{promise}.py")
+    (campaign / case.run).mkdir(parents=True)
+    shutil.copy(FINDINGS / "pysyncobj-0.3.14.jsonl.gz", campaign / case.run / "history.jsonl.gz")
+    (campaign / case.run / "schedule.json").touch()
+    (campaign / case.test).touch()
+    return case

@@ -67,7 +67,7 @@ def night(tmp_path: Path) -> Path:
 def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_damage(
     night: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    headline = "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs. Committed values were lost."
+    headline = "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs. Committed values were lost in 1 of them."
     summary = summary_of(night)
     outputs = {
         "json": summary["summary"],
@@ -131,7 +131,7 @@ def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("complete", [True, False])
-def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finish_the_search(
+def test_a_failure_that_an_earlier_version_shrank_has_its_case_and_a_command_to_finish_the_search(
     tmp_path: Path, complete: bool
 ) -> None:
     outcome, small = broke("two-leaders"), "failures/g1/small"
@@ -148,8 +148,9 @@ def test_a_shrunk_failure_has_the_commands_of_its_smallest_case_and_one_to_finis
         journal.write("count", id="g1-shrink", said=result | {"complete": complete})
     (failure,) = summary_of(night)["failures"]
     commands = [step["command"] for step in failure["next_steps"]]
-    assert (failure["follow_up"], commands[0]) == ("Shrunk.", f"onethrone run --schedule {attempt}")
-    assert (f"onethrone shrink {night}/runs/h00001 --out {night / small}" in commands) is not complete
+    assert (failure["follow_up"], failure["smallest"]) == ("Shrunk.", f"{small}/runs/a/1")
+    assert f"onethrone run --schedule {night}/failures/g1" in commands
+    assert (f"onethrone campaign --resume {night} --for 1h" in commands) is not complete
 
 
 @pytest.mark.parametrize("with_client", [True, False])
@@ -163,13 +164,15 @@ def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
     report.write(night)
     page = (night / "report.html").read_text()
     for output in (page, command(capsys, "check", night)[1], markdown.markdown(read_results(night))):
-        assert "stepping-down (tested in 1 of 2 runs). Not checked: epochs, votes" in output
+        assert "stepping-down (tested in 1 of 2 runs)." in output
+        assert re.search("promises epochs, votes.*never put to the test", output)
         assert ("Lost writes were not checked for etcd 3.4.23." in output) is not with_client
     assert 'id="time"' not in page
 
 
 def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
     runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
+    runs[0].folder, runs[1].folder = "runs/h00001/h00001/1Z", "runs/h00002/h00002/1Z"
     night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     for name in ("h00001", "h00002"):
         (night / "runs" / name / name / "1Z").mkdir(parents=True)

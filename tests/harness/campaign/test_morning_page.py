@@ -17,6 +17,7 @@ from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, JobProblem, Signature
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan, Target
 from onethrone.harness.campaign.totals import RunCounts
+from tests.support.campaign_folders import night_with_twins
 from tests.support.paths import HISTORIES
 
 pytestmark = pytest.mark.browser
@@ -157,14 +158,27 @@ def test_the_systems_come_first_and_real_failures_stand_before_planted_ones(page
     expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated worlds")
 
 
-def test_the_first_screen_has_the_worst_failure_its_story_its_run_and_a_command(page: Page) -> None:
+def test_the_worst_failure_has_its_story_its_run_and_a_command(page: Page) -> None:
     card = page.locator("#f1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
     expect(card).to_contain_text("Its replay had the same result. Shrunk from 18 faults to 2, on 3 servers.")
-    expect(card.locator("code").first).to_be_in_viewport()
+    expect(card.locator(".fewest")).to_have_text("Fewest faults: 2.")
     expect(card.locator("code").first).to_contain_text("runs/h00002/h00002/20261128T000000Z")
-    card.get_by_role("link", name="Report of seed 7").click()
+    card.locator(".runs summary").click()
+    card.get_by_role("link", name="The first, with seed 7").click()
     expect(page).to_have_title("the run's report")
+
+
+def test_the_first_screen_says_what_failed_how_often_with_how_few_faults_and_what_was_not_tested(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    report.write(night := night_with_twins(tmp_path / "night"))
+    with chromium.new_context(viewport={"width": 1280, "height": 800}) as context:
+        opened = context.new_page()
+        opened.goto((night / "report.html").as_uri())
+        expect(opened.locator("#systems tbody tr")).to_have_count(4)
+        for part in ("#systems", "#untested", "#f1 .fewest", "#f1 .damage"):
+            expect(opened.locator(part)).to_be_in_viewport(ratio=1)
 
 
 def test_nothing_that_came_from_a_host_is_markup(page: Page) -> None:

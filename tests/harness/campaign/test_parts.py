@@ -26,9 +26,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Retention, SimulatorSection, Target
-from onethrone.harness.campaign.retention import Highlights, next_to_remove
-from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, SimulatorSection, Target
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
@@ -264,44 +262,6 @@ def test_only_the_time_that_controllers_were_at_it_counts() -> None:
 
 
 # ---- retention -------------------------------------------------------------------------------------------------------
-
-
-def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tmp_path: Path) -> None:
-    plan = msgspec.structs.replace(CampaignPlan(), retention=Retention(passing=4))
-    state = CampaignState(tmp_path, plan, lambda text: None)
-    for number in range(1, 33):
-        job = make_job(number)
-        run = tmp_path / "runs" / job.id / job.id / f"20261128T0000{number:02}Z"
-        run.mkdir(parents=True)
-        (run / "history.jsonl.gz").write_bytes(b"x" * 100)
-        state.append("plan", job=msgspec.to_builtins(job))
-        failing = number % 8 == 0
-        outcome = JobOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
-        outcome.judged(not failing)
-        state.count(job, outcome)
-    saved = sorted(int(path.name[1:]) for path in (tmp_path / "runs").iterdir() if list(path.glob("*/*")))
-    state.close()
-    failing_ones, passing = [n for n in saved if n % 8 == 0], [n for n in saved if n % 8]
-    assert failing_ones == [8, 16, 24, 32]
-    assert len(passing) == 4
-    assert passing[0] < 16 < passing[-1]
-    assert read_totals(tmp_path).kept_bytes == 800
-    assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
-
-
-def test_runs_that_the_morning_page_points_to_are_removed_last() -> None:
-    plain = Highlights("etcd", [10.0], (1.0, None, None), set())
-    runs = {
-        "h00001": plain._replace(slowest_ms=[900.0, 800.0, 700.0]),
-        "h00002": plain._replace(longest_s=(5.0, None, None)),
-        "h00003": plain._replace(errors={"panic"}),
-        "h00004": plain._replace(target="zookeeper"),
-        "h00005": plain._replace(errors={"panic"}),
-        "h00009": plain,
-    }
-    for expected in ("h00009", "h00005"):
-        assert next_to_remove(runs) == expected
-        del runs[expected]
 
 
 def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> None:
