@@ -101,14 +101,12 @@ def _of_system(
     untestable, covered = rows[0].untestable, Coverage()
     for row in rows:
         covered.add(outcomes.of(row.backend, row.target).coverage)
-    if not any(row.counts.completed for row in rows):
-        yield "everything", "", _NO_RUN
-        return
-    yield from _runs(plan, target, rows, totals)
+    has_runs = any(row.counts.completed for row in rows)
+    yield from _runs(plan, target, rows, totals) if has_runs else [("everything", "", _NO_RUN)]
     yield from (("fault", kind, why) for kind, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
     planned = (rows[0].backend == HOSTS and totals.kinds.get(target.name)) or set().union(*fault_sets)
-    yield from (item for item in _faults(planned, covered) if item[1] not in untestable.faults)
+    yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
     yield from (("promise", name, why) for name, why in untestable.promises.items())
     if tested := _tested(rows, verdict):
         for name in catalog.promises_of(catalog.election_of(tested)):

@@ -20,7 +20,7 @@ from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, Si
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, Case, FollowUp
 from onethrone.nemesis.faults import default_kinds
-from tests.support.paths import FINDINGS
+from tests.support.paths import RECORDED
 
 PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
 
@@ -120,7 +120,7 @@ def run_of_twin(target: str, *codes: str) -> tuple[str, JobOutcome]:
 
 
 def night_with_twins(folder: Path) -> Path:
-    """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, and two promises have a smallest case.  etcd holds."""
+    """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, with two smallest cases.  etcd holds."""
     runs = [run_of_twin("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
     runs += [run_of_twin("pysyncobj", *FORGETS), *map(run_of_twin, ("pysyncobj", "etcd", "etcd-fast"))]
     runs[0][1].failures[0].folder = "runs/h00001"
@@ -139,7 +139,7 @@ def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Cas
     folder = f"failures/g1/small/cases/{promise}"
     case = Case(promise, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{promise}.py")
     (campaign / case.run).mkdir(parents=True)
-    shutil.copy(FINDINGS / "pysyncobj-0.3.14.jsonl.gz", campaign / case.run / "history.jsonl.gz")
+    shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / case.run / "history.jsonl.gz")
     (campaign / case.run / "schedule.json").touch()
     (campaign / case.test).touch()
     return case

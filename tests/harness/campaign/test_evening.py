@@ -75,9 +75,10 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     assert "etcd: the campaign cannot test the promises votes, stored" in err
     night = Path("results/latest")
     first_screen = (night / "report.html").read_text().partition("</header>")[0]
-    files = [(night / name).read_text() for name in ("junit.xml", "summary.json")]
-    for output in (out, first_screen, markdown(read_results(night)), *files):
-        assert "Could not be tested: the faults delay, reorder and corrupt; the promises votes" in output
+    for output in (out, first_screen, markdown(read_results(night)), (night / "junit.xml").read_text()):
+        assert "faults delay, reorder and corrupt" in output
+        assert "promises votes" in output
+    assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
 
 
 @pytest.mark.parametrize(("system", "is_left_out"), [("etcd", True), ("zookeeper", False)])

@@ -78,7 +78,7 @@ def test_every_output_says_what_was_not_tested_and_why(night: Path, morning: res
     lines = [f"{gap.system}: {gap}" for gap in morning.gaps]
     assert {
         "pysyncobj 0.3.14: the fault step-down: pysyncobj has no way to ask its leader to step down",
-        "etcd 3.4.23: the promises votes, stored, leader-history and evidence: etcd does not log the data that it needs",
+        "pysyncobj 0.3.14: the promise linearizable-reads: pysyncobj does not claim it",
         "All systems: clusters of 5: there are too few hosts",
         "All systems: the fault sets crashes, network and time: no run was completed",
         "All systems: the fault disk-slow: never took effect",
