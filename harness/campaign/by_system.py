@@ -177,7 +177,9 @@ class SystemResult(NamedTuple):
 
 def label(name: str, backend: str, speedup: float) -> str:
     """What a system's row is called."""
-    return f"{name}, simulated" if backend == SIMULATOR else name if speedup == 1 else f"{name}, fast ({speedup:g}x)"
+    if backend == SIMULATOR:
+        return f"{name}, simulated"
+    return name if speedup == 1 else f"{name}, fast (timeouts / {speedup:g})"
 
 
 def damage(failure: Failure) -> list[str]:

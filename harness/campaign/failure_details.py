@@ -259,7 +259,7 @@ def kept(campaign: Path, folder: str) -> str:
 
 
 def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None, promise: str = "") -> _Reading:
-    """`name` is what commands may call the run, and `promise` the one whose story to tell."""
+    """`name` is what commands may call the run, and `promise` the one whose damage and story to tell."""
     run = campaign / folder
     if not (folder and read_run):
         return _Reading(steps=(NextStep("Run it again", rerun_command(run)),) if folder else ())
@@ -270,7 +270,7 @@ def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None,
         return _Reading()
     return _Reading(
         story,
-        tuple(damage.text for damage in verdict.damage),
+        tuple(each.text for each in verdict.damage if verdict.worst_first[each.violation - 1].promise == promise),
         steps.known_finding(verdict, timeline),
         steps.release_with_fix(verdict, timeline),
         tuple(steps.next_steps(run, verdict, timeline, name)),

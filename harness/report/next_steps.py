@@ -95,12 +95,14 @@ def where_to_run(path: Path) -> str:
     """A sentence on the folder in which the commands about `path` work; empty if they work in any.
 
     >>> where_to_run(Path("results/etcd/1")), where_to_run(Path("/srv/results"))
-    ('Run commands in the folder that contains results.', '')
+    ('Run commands in the folder that contains results/.', '')
     """
     path = resolve(path)
     if path.is_absolute():
         return ""
-    return f"Run commands in the folder that contains {path.parts[0]}." if path.parts else "Run commands in its folder."
+    if len(path.parts) < 2:
+        return f"Run commands in the folder that contains {path if path.parts else 'this page'}."
+    return f"Run commands in the folder that contains {path.parts[0]}/."
 
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path | None = None) -> list[NextStep]:

@@ -61,8 +61,8 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
 ) -> None:
     (card,) = morning.failures
     assert card.example.folder == "failures/g1/small/cases/epochs/run"
-    assert card.example.damage[0].startswith("Lost ")  # of that history, and not of the journal's worst run
-    assert "forgot" in card.example.why
+    assert card.example.damage == ["n1, n2 and n3 went back to an earlier term."]
+    assert card.example.why == "n1 forgot its term when it restarted."
     test = "results/night/failures/g1/small/cases/epochs/test_epochs.py"
     assert card.steps[0] == (
         "Try the release with the fix (3 runs)",
@@ -71,7 +71,7 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
     assert card.steps[-1].command == "onethrone pack results/night/failures/g1"
     page = (night / "report.html").read_text()
     assert str(night) not in page
-    assert "Run commands in the folder that contains results." in page
+    assert "Run commands in the folder that contains results/." in page
 
 
 def test_every_output_says_what_was_not_tested_and_why(night: Path, morning: results.CampaignResults) -> None:

@@ -162,7 +162,7 @@ def test_the_worst_failure_has_its_story_its_run_and_a_command(page: Page) -> No
     card = page.locator("#f1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
     expect(card).to_contain_text("Its replay had the same result. Shrunk from 18 faults to 2, on 3 servers.")
-    expect(card.locator(".fewest")).to_have_text("Fewest faults: 2.")
+    expect(card.locator(".fewest")).to_have_text("Fewest faults: 2 (to break unique-leader)")
     expect(card.locator("code").first).to_contain_text("runs/h00002/h00002/20261128T000000Z")
     card.locator(".runs summary").click()
     card.get_by_role("link", name="The first, with seed 7").click()

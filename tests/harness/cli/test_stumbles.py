@@ -1,0 +1,35 @@
+"""What a new user tries that Onethrone cannot do gets an error that says where to go on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.outputs import command
+
+
+@pytest.mark.parametrize(
+    "system", ["docker-compose.yml", "./compose.yml", "/srv/compose.yml", "redis:7", "quay.io/coreos/etcd:v3.5"]
+)
+def test_a_compose_file_or_an_image_is_named_and_leads_to_the_limits(
+    system: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    code, _, err = command(capsys, "run", "--system", system, "--hosts", "lab:3", "--dry-run")
+    assert (code, repr(system) in err, "docs/limits.md" in err) == (254, True, True), err
+
+
+@pytest.mark.parametrize("kind", ["dns", "add-member", "new-ip", "swipe"])
+def test_a_fault_that_no_kind_does_gets_no_guess(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "s.toml").write_text(f'[[fault]]\nkind = "{kind}"\n')
+    for options in (("--schedule", tmp_path / "s.toml"), ("--kinds", kind)):
+        code, _, err = command(capsys, "run", *options, "--hosts", "lab:3", "--dry-run")
+        assert (code, "did you mean" in err, "docs/limits.md" in err) == (254, False, True), err
+
+
+def test_a_comparison_of_two_runs_names_the_commands_for_that(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "history.jsonl").touch()
+    code, _, err = command(capsys, "compare", tmp_path, tmp_path)
+    assert (code, "onethrone failover" in err) == (254, True)
