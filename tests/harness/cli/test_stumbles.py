@@ -30,6 +30,7 @@ def test_a_fault_that_no_kind_does_gets_no_guess(kind: str, tmp_path: Path, caps
 def test_a_comparison_of_two_runs_names_the_commands_for_that(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (tmp_path / "history.jsonl").touch()
+    for name in ("history.jsonl", "plan.toml", "schedule.json"):
+        (tmp_path / name).touch()
     code, _, err = command(capsys, "compare", tmp_path, tmp_path)
     assert (code, "onethrone failover" in err) == (254, True)

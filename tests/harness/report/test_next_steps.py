@@ -21,6 +21,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.bisect.versions import select_releases
 from onethrone.harness.report.next_steps import KnownFinding, briefing, known_finding, next_steps
 from onethrone.harness.results import verdict_file
+from onethrone.harness.results.folder import resolve
 from onethrone.harness.systems.findings import FINDINGS
 from tests.checker.story import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
@@ -50,7 +51,7 @@ def commands_of(folder: Path) -> list[str]:
         command = onethrone.get_command(click.Context(onethrone), name)
         assert command is not None
         command.make_parser(click.Context(command)).parse_args(arguments)
-    return [step.command.replace(str(folder), "RUN").removeprefix("onethrone ") for step in steps]
+    return [step.command.replace(str(resolve(folder)), "RUN").removeprefix("onethrone ") for step in steps]
 
 
 @pytest.mark.parametrize(
