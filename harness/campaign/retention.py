@@ -38,7 +38,7 @@ class Highlights(NamedTuple):
     target: str
     slowest_ms: list[float]
     longest_s: tuple[float | None, ...]
-    """The fields of `LongestTimes`, and the longest overlap that no lease can prevent."""
+    """The fields of `LongestTimes`, the longest overlap that no lease can prevent, and the longest fast miss."""
     errors: list[str]
     """The signatures of the errors that its servers reported."""
 
@@ -46,7 +46,8 @@ class Highlights(NamedTuple):
     def of(cls, target: str, outcome: JobOutcome) -> Highlights:
         slowest_ms = [election.ms for election in outcome.coverage.slowest[:SLOWEST]]
         errors = [error.signature for error in outcome.reported_errors]
-        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), outcome.limited.longest_s), errors)
+        listed_s = (outcome.limited.longest_s, outcome.misses.longest_s)
+        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), *listed_s), errors)
 
 
 def overfull(totals: Totals, limits: Retention) -> list[Shelf]:
@@ -77,7 +78,7 @@ def _gaps(names: Collection[str]) -> dict[str, int]:
 def _needed(totals: Totals) -> Iterator[str]:
     """The runs that stand for a failure or a remark, and those from which other jobs start."""
     folders = [pending.job.run for pending in totals.pending.values()]
-    folders += [each.folder for runs in totals.by_target.values() for each in (runs.suspected, runs.misses)]
+    folders += [runs.suspected.folder for runs in totals.by_target.values()]
     for group in totals.groups.values():
         folders += [failure.folder for seen in group.occurrences.values() for failure in seen.notable]
         folders += [result.get("source", "") for result in group.follow_ups.values()]
