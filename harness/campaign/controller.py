@@ -144,8 +144,14 @@ class Controller:
     def _begin_session(self) -> None:
         """The journal gets what cannot be tested, since only the system knows that, and a report loads none."""
         untestable = forecast.untestable(self.plan)
-        known = {"untestable": msgspec.to_builtins(untestable), "drawable": forecast.drawable(self.plan)}
-        self.state.append("session", pid=os.getpid(), length_s=self._length_s, **known)
+        self.state.append(
+            "session",
+            pid=os.getpid(),
+            length_s=self._length_s,
+            untestable=msgspec.to_builtins(untestable),
+            kinds=forecast.kinds(self.plan),
+            drawable=forecast.drawable(self.plan),
+        )
         for target, lacking in untestable.items():
             for line in lacking.reasons:
                 self._log(f"{target}: the campaign cannot test {line}")

@@ -167,6 +167,12 @@ def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
     return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
 
 
+def kinds(plan: CampaignPlan) -> dict[str, list[str]]:
+    """By target, the kinds of fault that its runs draw from."""
+    fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
+    return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
+
+
 def drawable(plan: CampaignPlan) -> dict[str, dict[str, list[str]]]:
     """By target and fault set, the pairs at which its runs on hosts can aim.  Those with a planted bug count none."""
     pairs: dict[str, dict[str, list[str]]] = {}

@@ -67,7 +67,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
@@ -230,10 +230,12 @@ class Budget(msgspec.Struct, frozen=True):
 
 
 class Retention(msgspec.Struct, frozen=True):
-    """What is kept of runs.  Failing runs on hosts are always kept whole."""
+    """How many runs are kept.  Those that the morning page points to stay in any case (`campaign.retention`)."""
 
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
-    """Passing runs on hosts, each with its report, but without logs and journals (`harness.campaign.retention`)."""
+    """Passing runs on hosts, each with its report, but without logs and journals."""
+    failing: Annotated[int, Meta(ge=1, le=1000)] = 10
+    """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
     failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
     """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 
@@ -654,9 +656,7 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
         problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
     for fault_set, kinds in plan.fault_sets.items():
         problems += [
-            Problem("fault_sets", fault_set, f"there is no {k!r}{did_you_mean(k, KINDS)}")
-            for k in kinds
-            if k not in KINDS
+            Problem("fault_sets", fault_set, f"there is no {k!r}{kind_hint(k)}") for k in kinds if k not in KINDS
         ]
     names = [target.name for target in plan.targets]
     problems += [
@@ -719,7 +719,7 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += [
-        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
+        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{kind_hint(kind)}")
         for kind in plan.hosts.unsupported_faults
         if kind not in KINDS
     ]
