@@ -159,8 +159,9 @@ class SystemResult(NamedTuple):
 
     @property
     def facts(self) -> list[str]:
-        """Sentences that hold whatever its verdict: its remarks, and its longest times."""
-        return [text for text in (self.counts.remarks, self.counts.longest.sentence) if text]
+        """Sentences that hold whatever its verdict: its remarks, its longest times, and its coverage."""
+        growth = self.growth.sentence if self.growth else ""
+        return [text for text in (self.counts.remarks, self.counts.longest.sentence, growth) if text]
 
     @property
     def checked_lease(self) -> bool:
