@@ -53,18 +53,18 @@ class ServerStates(_States):
 
     def met_by(self, fault: InjectedFault) -> list[str]:
         """The state of each server that the fault hit."""
-        before = fault.took_effect - 1
-        return [self._absence(host, before) or self._state(host, self._instant(host, fault)) for host in fault.targets]
+        return [self._absence(host, fault.took_effect - 1) or self._state(host, fault) for host in fault.targets]
 
-    def _instant(self, host: str, fault: InjectedFault) -> int:
+    def _last_report(self, host: str, fault: InjectedFault) -> Transition | None:
         """Rule 2.  The start of a fault that waited is dated back by the error of its host's clock."""
         since = fault.took_effect
-        later = self._timeline.between(host, since, fault.started or since) if fault.trigger else ()
-        times = (each.time for each in later if each.is_report and each.time - 2 * each.time_error <= since)
-        return max(times, default=since - 1)
+        later = self._timeline.between(host, since, fault.started or since) if fault.trigger else []
+        events = (each for each in reversed(later) if each.is_report and each.time - 2 * each.time_error <= since)
+        return next(events, None) or self._timeline.state_at(host, since - 1)
 
-    def _state(self, host: str, time: int) -> str:
-        report = self._timeline.state_at(host, time)
+    def _state(self, host: str, fault: InjectedFault) -> str:
+        report = self._last_report(host, fault)
+        time = max(fault.took_effect - 1, report.time if report else 0)
         if report is None or (report.role != "LEADING" and report.candidate_epoch is None and self._boots(host, time)):
             return pairs.BOOTING
         if report.role == "LOOKING":

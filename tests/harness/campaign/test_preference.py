@@ -102,13 +102,14 @@ def test_a_lease_has_its_own_states_and_a_planted_bug_has_no_pairs() -> None:
     assert {pairs.Pair.parse(pair).state for pair in drawable["lease"]["crashes"]} == set(pairs.LEASE_STATES)
 
 
-@pytest.mark.parametrize("state", [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER])
-def test_a_fault_that_is_aimed_at_a_state_of_an_election_meets_it(state: str) -> None:
-    run, variety = run_value(0, 5, "", SimulatorSettings()), storm.Variety(0, 0, tuple(EVENT_LINES), [f"flap:{state}"])
-    drawn = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", "flap"], variety=variety)
-    aimed = [fault for pair in pairwise(drawn.faults) if pair[0].when for fault in pair]  # each with its kill
+@pytest.mark.parametrize("pair", ["flap:candidate", "flap:voter", "stop:new-leader"])
+def test_a_fault_that_is_aimed_at_a_state_of_an_election_meets_it(pair: str) -> None:
+    kind, state = pairs.Pair.parse(pair)
+    run, variety = run_value(0, 5, "", SimulatorSettings()), storm.Variety(events=tuple(EVENT_LINES), prefer=[pair])
+    drawn = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", kind], variety=variety)
+    aimed = [fault for two in pairwise(drawn.faults) if two[0].when for fault in two]  # each with the one that deposes
     covered = coverage.of(simulate(0, schedule=drawn.only(aimed[:6]), parameters=SimulationParameters()).ops)
-    assert covered.victims["flap"] == {state: 3}
+    assert covered.victims[kind][state] == 3
 
 
 # ---- the morning -----------------------------------------------------------------------------------------------------
