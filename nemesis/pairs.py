@@ -28,9 +28,9 @@ prefer.  The rules of aiming:
 
 Example: a voter of a system that reports its votes, and of one that reports nothing.
 
-    >>> aim(random.Random(1), VOTER, ["vote granted"], detect_s=1.0, deposed_s=1.5).when.event
+    >>> aim(random.Random(1), Pair("kill", VOTER), ["vote granted"], detect_s=1.0, deposed_s=1.5).when.event
     'vote granted'
-    >>> aim(random.Random(1), VOTER, [], detect_s=1.0, deposed_s=1.5)
+    >>> aim(random.Random(1), Pair("kill", VOTER), [], detect_s=1.0, deposed_s=1.5)
     Aim(targets='follower', at_s=0.594, when=None)
 """
 
@@ -99,8 +99,9 @@ class Aim(NamedTuple):
     when: When | None = None
 
 
-def aim(rng: random.Random, state: str, events: Collection[str], detect_s: float, deposed_s: float) -> Aim:
-    """How to hit a server in this state, if the leader is hit at `ARMED_S`, for `deposed_s` seconds."""
+def aim(rng: random.Random, pair: Pair, events: Collection[str], detect_s: float, deposed_s: float) -> Aim:
+    """How to meet this pair, if the leader is hit at `ARMED_S`, for `deposed_s` seconds."""
+    state = pair.state
     if state in (LEADER, FOLLOWER):
         return Aim(state, 0.0)
     if state == BOOTING:
@@ -108,7 +109,8 @@ def aim(rng: random.Random, state: str, events: Collection[str], detect_s: float
     for event, watched, targets in _TRIGGERS[state]:
         if event in events:
             within_s = round(min(WITHIN_MAX_S, 2 * ARMED_S + ELECTED_BY * detect_s), 3)
-            return Aim(targets, 0.0, When(event, watched, within_s=within_s))
+            is_alone = watched == "followers" and KINDS[pair.kind].shaped  # two that cut links at once are undone
+            return Aim(targets, 0.0, When(event, "follower" if is_alone else watched, within_s=within_s))
     return Aim("elected" if state == NEW_LEADER else "follower", round(rng.uniform(0.5, 1.2) * detect_s, 3))
 
 

@@ -497,9 +497,9 @@ def _aimed(
     if states - {pairs.LEADER, pairs.FOLLOWER}:
         deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
         faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
-    for kind, state in chosen:
-        aim = pairs.aim(rng, state, events, detect_s, deposed_s)
-        template = rng.choice(of_one_server(kind))._replace(targets=aim.targets, low=0.8, high=1)
+    for pair in chosen:
+        aim = pairs.aim(rng, pair, events, detect_s, deposed_s)
+        template = rng.choice(of_one_server(pair.kind))._replace(targets=aim.targets, low=0.8, high=1)
         faults.append(replace(_timed(rng, template, aim.at_s, rng.choice(AIMED_LENGTHS) * detect_s), when=aim.when))
     return Round(faults, GAP * detect_s)
 
