@@ -34,6 +34,11 @@ The rules:
     cannot step down, so this cut makes sure that every run tests `stepping-down`.
 11. A fault that changes data (`Kind.alone`) has a round of its own after a burst.  All of them hit one server, since
     nothing shows when a server has recovered what it lost.  So the others always have a quorum with all their data.
+12. A fast run (`Pace.speedup`) has shorter bursts, and no long fault: back-offs do not scale, so a short one would show
+    nothing.
+13. A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) has an *aimed* round before each burst but
+    the first: the leader is deposed, and the next of these pairs are aimed at the election.  The other rounds are
+    drawn as without them.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -48,9 +53,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from onethrone.nemesis import pairs
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, TBF
+from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, STEP_DOWN, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
@@ -64,6 +71,8 @@ HELD_TARGETS = (("leader", "leader"), ("leader", "leader"), ("leader", "leader",
 """The targets of the held faults after each burst, in turn."""
 GAP, DETECTED = 1 / 3, 1.2
 """The least time between two rounds, and the time by which a failure is surely noticed, as multiples of `detect_s`."""
+SPARE_S, SPARE_MIN_S = 1.0, 0.25
+"""The time that a burst has beyond failure detection; and the least in a fast run, since processes start no faster."""
 PERMANENT_APART_S = 0.1
 TEMPLATE_DETECT_S = 1.5
 """The timeout for which kinds draw their parameters."""
@@ -81,6 +90,10 @@ ISOLATE = FaultTemplate("partition", "", "isolate")
 SHAPES_THAT_WAIT = ("isolate", "deaf", "mute")
 WAIT_MIN_S, WAIT_MAX_S = 0.5, 20.0
 """How long a fault may wait for its event; one with less time than this does not wait for any."""
+AIMED_IN_ROUND = 3
+"""Number of preferred pairs in an aimed round.  More would leave no election to aim at."""
+AIMED_LENGTHS = (0.2, 0.5, DETECTED)
+"""The lengths of aimed faults, as multiples of `detect_s`.  A server may be back within the election, or after it."""
 
 
 def deposing() -> list[FaultTemplate]:
@@ -101,6 +114,42 @@ def permanent() -> list[FaultTemplate]:
 def alone() -> list[FaultTemplate]:
     """The templates of all kinds that damage a server permanently."""
     return _in_order(template for kind in KINDS.values() for template in kind.alone)
+
+
+def of_one_server(kind: str) -> list[FaultTemplate]:
+    """The templates of a kind that can hit any one server at an instant.  Their targets are yet to be chosen."""
+    of_kind = KINDS[kind]
+    templates = [*of_kind.deposing, *of_kind.others] if of_kind.others else []  # the rest are several faults in a row
+    if of_kind.shaped:
+        return [each if each.shape in SHAPES_THAT_WAIT else each._replace(shape="isolate") for each in templates]
+    return [template for template in templates if template.targets in ONE_SERVER]
+
+
+def drawable(kinds: Collection[str]) -> list[Pair]:
+    """The pairs at which a storm of these kinds can aim."""
+    deposers = _deposers(kinds)
+    states = [pairs.LEADER, pairs.FOLLOWER] + [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER] * bool(deposers)
+    states += [pairs.BOOTING] * any(map(_restarts, deposers))
+    return [
+        Pair(kind, state)
+        for kind in kinds
+        for state in states
+        if of_one_server(kind) and (state in (pairs.LEADER, pairs.NEW_LEADER) or not _is_for_leaders(kind))
+    ]
+
+
+def _deposers(kinds: Collection[str]) -> list[FaultTemplate]:
+    """The templates that remove the leader, and disturb nobody else."""
+    return [template._replace(targets="leader") for template in permanent() if template.kind in kinds]
+
+
+def _restarts(template: FaultTemplate) -> bool:
+    return KINDS[template.kind].effect == "down"
+
+
+def _is_for_leaders(kind: str) -> bool:
+    """Whether the kind is a request that only a leader can obey."""
+    return STEP_DOWN in KINDS[kind].backends
 
 
 def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
@@ -139,12 +188,24 @@ class Pace(NamedTuple):
         settle_s: About how long the ensemble takes to converge after a burst.
         recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
         restart_s: How long servers that start together take to elect a leader; 0 if unknown.
+        speedup: The factor by which the system's timeouts were divided.
     """
 
     detect_s: float = 1.5
     settle_s: float = SETTLE_S
     recovery_s: float | None = None
     restart_s: float = 0.0
+    speedup: float = 1.0
+
+    @property
+    def spare_s(self) -> float:
+        """See `SPARE_S`."""
+        return max(SPARE_MIN_S, SPARE_S / self.speedup)
+
+    @property
+    def fault_s(self) -> float:
+        """The time that a burst has for its faults."""
+        return DETECTED * self.detect_s + self.spare_s
 
 
 class Variety(NamedTuple):
@@ -154,11 +215,13 @@ class Variety(NamedTuple):
         lasting: The probability that such a fault outlasts its burst.
         triggers: The probability that it waits for one of the `events`.
         events: The events that the system under test reports.
+        prefer: The pairs to aim at, such as "kill:voter".  Those that are not `drawable` are ignored.
     """
 
     lasting: float = 0.0
     triggers: float = 0.0
     events: Sequence[str] = ()
+    prefer: Sequence[str] = ()
 
 
 USUAL_PACE, NO_VARIETY = Pace(), Variety()
@@ -185,7 +248,7 @@ def draw(
         capabilities: What every host can do (`Kind.backends`).
         kinds: The kinds to draw from.  Empty means the `default_kinds` that the hosts support.
         pace: How fast the system is.
-        variety: How often rules 4 and 9 apply.
+        variety: How often rules 4, 9 and 13 apply.
         tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
         isolate_leader: Whether rule 10 applies.  Default: if partitions are among the kinds.
 
@@ -206,9 +269,11 @@ def draw(
     majority_s, full_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
-    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), detect_s)
+    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), pace)
     if variety.triggers and variety.events:
-        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, detect_s, variety)
+        rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, pace, variety)
+    if variety.prefer:
+        rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, usable, detect_s, variety)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -231,7 +296,8 @@ def _singles(seed: int, servers: int, usable: Collection[str], duration_s: float
     recovery_s = min(30.0, duration_s / 5) if pace.recovery_s is None else pace.recovery_s
     storm_s = duration_s - WARM_UP_S - 2 * recovery_s
     room_s = storm_s - _burst_s(pace)
-    singles = _long(random.Random(f"long {seed} {servers}"), usable, min(storm_s / 2, room_s))
+    long_s = min(storm_s / 2, room_s) if pace.speedup == 1 else 0.0
+    singles = _long(random.Random(f"long {seed} {servers}"), usable, long_s)
     room_s -= sum(fault.for_s or 0 for fault in singles)
     return singles + _restarting(random.Random(f"restart {seed} {servers}"), usable, pace.restart_s, room_s)
 
@@ -247,18 +313,18 @@ class Round(NamedTuple):
     """Whether no fault of another round may overlap it."""
 
 
-def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], detect_s: float) -> Iterator[Round]:
+def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], pace: Pace) -> Iterator[Round]:
     """Rounds without end.  The times of each count from its own beginning."""
     deposing_pool, pool = TemplatePool(rng, deposing(), usable), TemplatePool(rng, others(), usable)
     held_pools = {target: TemplatePool(rng, permanent(), usable) for target in ("leader", "follower")}
     alone_pool = TemplatePool(rng, alone(), usable)
-    fault_s, gap_s = _fault_s(detect_s), GAP * detect_s
+    detect_s, fault_s, gap_s = pace.detect_s, pace.fault_s, GAP * pace.detect_s
     for number, targets in enumerate(itertools.cycle(HELD_TARGETS)):
         first = deposing_pool.next() or pool.next()
         rest = [pool.next() for _ in range(rng.choice(OTHERS_IN_BURST))]
         faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
         if first:
-            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3), fault_s, least_s=DETECTED * detect_s))
+            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s))
         yield Round(faults, gap_s, burst=True)
         if template := alone_pool.next():
             yield Round([_timed(rng, template, 0, fault_s)], DETECTED * detect_s, alone=True)
@@ -296,14 +362,9 @@ def starting_at(at_s: float, faults: Sequence[Fault]) -> list[Fault]:
     ]
 
 
-def _fault_s(detect_s: float) -> float:
-    """The time that a burst has for its faults."""
-    return DETECTED * detect_s + 1.0
-
-
 def _burst_s(pace: Pace) -> float:
     """About how long a burst takes, until the cluster has converged."""
-    return 0.4 + _fault_s(pace.detect_s) + pace.settle_s
+    return 0.4 + pace.fault_s + pace.settle_s
 
 
 def _check_duration(duration_s: float, pace: Pace) -> None:
@@ -392,26 +453,55 @@ def _restarting(rng: random.Random, usable: Collection[str], restart_s: float, r
     return [_timed(rng, rng.choice(templates), 0, for_s)] if templates and 0 < for_s <= room_s else []
 
 
-def _with_triggers(rng: random.Random, rounds: Iterable[Round], detect_s: float, variety: Variety) -> Iterator[Round]:
+def _with_triggers(rng: random.Random, rounds: Iterable[Round], pace: Pace, variety: Variety) -> Iterator[Round]:
     """The rounds, with some faults of bursts waiting for events, also for those of the election after the burst."""
-    until_s = _fault_s(detect_s) + detect_s
     for round_ in rounds:
-        rest = [_triggered(rng, fault, until_s, variety.triggers, variety.events) for fault in round_.faults[1:]]
+        rest = [_triggered(rng, fault, pace, variety.triggers, variety.events) for fault in round_.faults[1:]]
         yield round_._replace(faults=round_.faults[:1] + rest)
 
 
-def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: float, events: Sequence[str]) -> Fault:
+def _triggered(rng: random.Random, fault: Fault, pace: Pace, probability: float, events: Sequence[str]) -> Fault:
     """The fault, or one half as long that waits for an event as long as its burst has time for it."""
     eligible = fault.targets in ONE_SERVER and fault.shape in ("", *SHAPES_THAT_WAIT)
     if fault.for_s is None or not eligible or rng.random() >= probability:
         return fault
     for_s = round(fault.for_s / 2, 3)
     after_ms = rng.choice((0, 0, log_uniform(rng, 1, 200)))
+    until_s = pace.fault_s + pace.detect_s
     within_s = round(min(WAIT_MAX_S, until_s - fault.at_s - for_s - after_ms / 1000) - 0.001, 3)
-    if within_s < WAIT_MIN_S:
+    if within_s < WAIT_MIN_S * pace.spare_s / SPARE_S:
         return fault
     when = When(rng.choice(events), rng.choice(("", "voter")), after_ms=float(after_ms), within_s=within_s)
     return replace(fault, for_s=for_s, targets=REPORTER, when=when)
+
+
+def _with_aimed(
+    rng: random.Random, rounds: Iterator[Round], usable: Collection[str], detect_s: float, variety: Variety
+) -> Iterator[Round]:
+    """The rounds, and the aimed ones of rule 13."""
+    preferred = pairs.among(variety.prefer, drawable(usable))
+    turns = itertools.cycle(preferred)
+    yield next(rounds)
+    for round_ in rounds:
+        if round_.burst and preferred:
+            chosen = list(itertools.islice(turns, min(AIMED_IN_ROUND, len(preferred))))
+            yield _aimed(rng, chosen, _deposers(usable), detect_s, variety.events)
+        yield round_
+
+
+def _aimed(
+    rng: random.Random, chosen: Sequence[Pair], deposers: list[FaultTemplate], detect_s: float, events: Sequence[str]
+) -> Round:
+    """A round that aims at these pairs."""
+    states, faults, deposed_s = {pair.state for pair in chosen}, [], pairs.ELECTED_BY * detect_s
+    if states - {pairs.LEADER, pairs.FOLLOWER}:
+        deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
+        faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
+    for kind, state in chosen:
+        aim = pairs.aim(rng, state, events, detect_s, deposed_s)
+        template = rng.choice(of_one_server(kind))._replace(targets=aim.targets, low=0.8, high=1)
+        faults.append(replace(_timed(rng, template, aim.at_s, rng.choice(AIMED_LENGTHS) * detect_s), when=aim.when))
+    return Round(faults, GAP * detect_s)
 
 
 def _permanent(

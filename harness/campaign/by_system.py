@@ -31,6 +31,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
+from onethrone.harness.campaign.preference import Growth
 from onethrone.harness.campaign.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.systems.notation import FILE
 
@@ -136,6 +137,8 @@ class SystemResult(NamedTuple):
     untestable: Untestable
     speedup: float
     """What its timeouts are divided by."""
+    growth: Growth | None = None
+    """Of its coverage on hosts; None if no pair was counted."""
 
     @property
     def rate(self) -> Rate:
@@ -301,7 +304,10 @@ def results(
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable()) if backend == HOSTS else Untestable()
-        rows.append(SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, speedup))
+        growth = totals.pairs[target].growth() if backend == HOSTS else None
+        rows.append(
+            SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, speedup, growth)
+        )
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 
 

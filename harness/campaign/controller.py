@@ -149,6 +149,7 @@ class Controller:
             pid=os.getpid(),
             length_s=self._length_s,
             untestable=msgspec.to_builtins(untestable),
+            drawable=forecast.drawable(self.plan),
             kinds=forecast.kinds(self.plan),
         )
         for target, lacking in untestable.items():
@@ -424,11 +425,12 @@ class Controller:
         hosts = hosts_of(plan, job.worker, job.servers)
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
+        run = run.replace(nemesis=msgspec.structs.replace(run.nemesis, prefer=job.prefer or None))
         length_s = self._run_lengths_s[job.target]
         if job.confirms:
             run, length_s = self._at_own_settings(run, job, folder)
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines)
+        return RunProcess(run, folder, folder, deadlines, report=False)  # its judge writes that
 
     def _at_own_settings(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
         """The plan and the length of a confirmation, whose schedule goes into `folder`.  Raises OSError."""

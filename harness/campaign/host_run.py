@@ -1,4 +1,4 @@
-"""Judges a run on hosts after it has exited, and compacts its folder if it passed."""
+"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def _count(
 
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> None:
-    """Add the coverage, write a missing report, and compact a passing run.  No error here changes the verdict."""
+    """Add the coverage, write the report, and compact a passing run.  No error here changes the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
     with warn_on_error(f"{run}: its coverage cannot be counted"):
@@ -115,12 +115,12 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> N
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
-    if not (run / "report.html").exists():
+    if not (run / "results.json").exists():
         with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
-        report_run(run, verdict)
-    if outcome.valid and not job.bug and not outcome.reported_errors:
-        report_run(run, verdict, link_logs=False)
+    passed = bool(outcome.valid) and not job.bug and not outcome.reported_errors
+    report_run(run, verdict, link_logs=not passed)
+    if passed:
         with warn_on_error(f"{run}: it cannot be compacted"):
             compact(run)
 

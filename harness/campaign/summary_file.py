@@ -73,6 +73,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
 
 def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:
     """A system's result, as `summary.json` and the webhook have it."""
+    growth = system.growth
     return {
         "system": system.name,
         "target": system.target,
@@ -85,6 +86,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
+        **({"coverage": msgspec.structs.asdict(growth) | {"sentence": growth.sentence}} if growth else {}),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
         **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
         **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),

@@ -6,6 +6,7 @@ totals into a verdict.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
@@ -19,6 +20,7 @@ from onethrone.harness.campaign.coverage import add_counts
 from onethrone.harness.campaign.fast_findings import Confirmations
 from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
+from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
 from onethrone.harness.systems import registry
 
@@ -46,6 +48,8 @@ class RunCounts(Tally):
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    pairs: list[str] | None = None
+    """Of a run on hosts: those that it met (`PairCounts.worth_recording`).  None if they were not counted."""
     codes: list[str] = msgspec.field(default_factory=list)
     """Of a run that confirms a fast one: the codes of its violations."""
 
@@ -229,6 +233,7 @@ class _EntryFields(msgspec.Struct):
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
     kinds: dict[str, list[str]] = {}
+    drawable: dict[str, dict[str, list[str]]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -252,6 +257,8 @@ class Totals:
         """Target -> what its runs on hosts cannot test."""
         self.kinds: dict[str, list[str]] = {}
         """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
+        self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
+        """By target."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -294,6 +301,8 @@ class Totals:
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
             self.kinds = entry.get("kinds", {})
+            for target, by_fault_set in entry.get("drawable", {}).items():
+                self.pairs[target].by_fault_set = by_fault_set
             self.stop_reason = None
             self.started_at = self.started_at or at
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
@@ -352,6 +361,8 @@ class Totals:
             if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
+                if job.kind == "hosts":
+                    self.pairs[job.target].plan(job.prefer)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
@@ -373,6 +384,8 @@ class Totals:
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
+        if runs.pairs is not None:
+            self.pairs[job.target].count(runs.pairs)
         if runs.repeat:
             self.repeats[job.id] = RepeatedRun(job, runs)
         if job.repeats and not runs.aborted:
@@ -422,6 +435,8 @@ class Totals:
         if job.canary:
             return runs
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        if job.kind == "hosts" and outcome.coverage.faults:
+            runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
         runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key
