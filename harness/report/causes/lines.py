@@ -155,7 +155,7 @@ def regression_lines(group: Group, regressions: Iterable[Regression]) -> list[St
         together.setdefault((hit.fault.id if hit else host, regression.what), []).append(regression)
     lines = [_regression_line(group, shared) for shared in together.values()]
     untold = [each for shared in list(together.values())[FAULTS_MAX:] for each in shared if each.down]
-    if hosts := sorted(each.after.host for each in untold if each.what == regressions[0].what):
+    if hosts := sorted(each.after.host for each in untold if each.what == next(iter(firsts.values())).what):
         lines[0] = lines[0]._replace(text=f"{lines[0].text}; a restart does the same to {join_names(hosts)}")
     return lines
 
