@@ -151,6 +151,7 @@ class Controller:
             untestable=msgspec.to_builtins(untestable),
             drawable=forecast.drawable(self.plan),
             kinds=forecast.kinds(self.plan),
+            drawable=forecast.drawable(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:

@@ -232,8 +232,8 @@ class _EntryFields(msgspec.Struct):
     bytes: Measure = 0
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
-    kinds: dict[str, list[str]] = {}
     drawable: dict[str, dict[str, list[str]]] = {}
+    kinds: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -255,10 +255,10 @@ class Totals:
         """Target -> the system of its latest run on hosts, with its version."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
-        self.kinds: dict[str, list[str]] = {}
-        """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
         self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
         """By target."""
+        self.kinds: dict[str, list[str]] = {}
+        """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
         self.canary: dict[str, CanaryStats] = {}
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
