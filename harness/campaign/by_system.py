@@ -84,7 +84,8 @@ class DamageRate(NamedTuple):
         """The sentence that follows one about `failed` failing runs."""
         runs = sum(rate.failed for rate in self.rates)
         share = "each" if runs == failed else f"{'at least ' * self.at_least}{runs:,}"
-        return f"{self.title}." if failed == 1 else f"{self.title} in {share} of them."
+        of = "them" if len(self.rates) == 1 or runs == failed else f"those {failed:,}"
+        return f"{self.title}." if failed == 1 else f"{self.title} in {share} of {of}."
 
 
 class SystemFailure(NamedTuple):

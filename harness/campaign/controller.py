@@ -149,7 +149,6 @@ class Controller:
             pid=os.getpid(),
             length_s=self._length_s,
             untestable=msgspec.to_builtins(untestable),
-            drawable=forecast.drawable(self.plan),
             kinds=forecast.kinds(self.plan),
             drawable=forecast.drawable(self.plan),
         )

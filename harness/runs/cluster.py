@@ -91,7 +91,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             }
             for report in reports
         }
-        capabilities |= dict.fromkeys(hosts.names[len(checked):], capabilities[checked[0]])
+        capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
         yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep)
 
 

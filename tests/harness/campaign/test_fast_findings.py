@@ -62,7 +62,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     summary = json.loads((state.folder / "summary.json").read_bytes())
     of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
     assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
-    assert sentence in (state.folder / "morning.html").read_text()
+    assert sentence in (state.folder / "report.html").read_text()
 
 
 def test_a_wait_that_missed_only_a_fast_bound_is_listed_and_not_repeated(state: CampaignState) -> None:

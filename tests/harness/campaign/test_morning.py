@@ -36,7 +36,8 @@ def test_each_damage_has_its_own_rate_and_each_promise_its_smallest_case(
     night: Path, morning: results.CampaignResults
 ) -> None:
     assert morning.verdict.summary.headline == (
-        "Invalid: pysyncobj 0.3.14 failed in 1 of 2 runs and 3 of 4 fast runs. Committed values were lost in 1 of them."
+        "Invalid: pysyncobj 0.3.14 failed in 1 of 2 runs and 3 of 4 fast runs. "
+        "Committed values were lost in 1 of those 4."
     )
     lines = [
         "Committed values were lost in 0 of 2 runs and 1 of 4 fast runs.",
