@@ -102,7 +102,10 @@ def _of_system(
     for row in rows:
         covered.add(outcomes.of(row.backend, row.target).coverage)
     has_runs = any(row.counts.completed for row in rows)
-    yield from _runs(plan, target, rows, totals) if has_runs else [("everything", "", _NO_RUN)]
+    if has_runs:
+        yield from _runs(plan, target, rows, totals)
+    else:
+        yield "everything", "", _NO_RUN
     yield from (("fault", kind, why) for kind, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
     planned = (rows[0].backend == HOSTS and totals.kinds.get(target.name)) or set().union(*fault_sets)

@@ -408,7 +408,7 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
     job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = results.CampaignResults(tmp_path, kills, Totals(), [])
+    total = results.CampaignResults(tmp_path, kills, Totals(), outcome_sum.OutcomeSum())
     total.outcomes.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
     row = summary_file.summary(total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
