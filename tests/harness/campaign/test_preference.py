@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.campaign import coverage, forecast, report
+from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem
@@ -18,6 +19,8 @@ from onethrone.harness.campaign.plan import Target, from_document
 from onethrone.harness.campaign.preference import COMMON, PREFERRED, Growth, PairCounts
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.plan import generator
+from onethrone.harness.plan.schema import system_of
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import run_value, simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -78,6 +81,14 @@ def test_a_repeat_prefers_the_same_pairs(tmp_path: Path) -> None:
     state.close()
     assert (repeat.repeats, repeat.seed, repeat.prefer) == (job.id, job.seed, job.prefer)
     assert job.prefer
+
+
+def test_the_plan_of_a_run_has_the_pairs_of_its_job(tmp_path: Path) -> None:
+    controller = Controller(tmp_path, from_document(ETCD), 0.0, lambda _: None)
+    run, _ = controller._run_plan(Job("h1", "hosts", "lab:5", "etcd", 3, "crashes", prefer=("kill:voter",)), tmp_path)
+    controller.state.close()
+    schedule = run_schedule.draw(run, system_of(run), set(BACKENDS)).schedule
+    assert {(fault.kind, fault.when.event) for fault in schedule.faults if fault.when} == {("kill", "vote granted")}
 
 
 def test_pairs_that_cannot_be_reached_get_a_small_share_of_a_night_and_entries_stay_short() -> None:
