@@ -119,6 +119,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     why = f"n2: no connection {HOSTILE}"
     problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
     messages.job("h00003", JobOutcome(unknown=1, harness=[problem]))
+    (tmp_path / problem.log).touch()
     story = f"n3 leads epoch 1; n3 is cut off {HOSTILE}; and unique-leader is broken."
     messages.follow("g1", "replay", ok=True, words="replayed")
     messages.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")
