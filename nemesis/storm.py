@@ -324,7 +324,9 @@ def _rounds(rng: random.Random, usable: Collection[str], singles: list[Fault], p
         rest = [pool.next() for _ in range(rng.choice(OTHERS_IN_BURST))]
         faults = [_timed(rng, other, rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other]
         if first:
-            faults.insert(0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s))
+            faults.insert(
+                0, _timed(rng, first, rng.uniform(0, 0.3 * pace.spare_s), fault_s, least_s=DETECTED * detect_s)
+            )
         yield Round(faults, gap_s, burst=True)
         if template := alone_pool.next():
             yield Round([_timed(rng, template, 0, fault_s)], DETECTED * detect_s, alone=True)
@@ -497,9 +499,9 @@ def _aimed(
     if states - {pairs.LEADER, pairs.FOLLOWER}:
         deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
         faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
-    for kind, state in chosen:
-        aim = pairs.aim(rng, state, events, detect_s, deposed_s)
-        template = rng.choice(of_one_server(kind))._replace(targets=aim.targets, low=0.8, high=1)
+    for pair in chosen:
+        aim = pairs.aim(rng, pair, events, detect_s, deposed_s)
+        template = rng.choice(of_one_server(pair.kind))._replace(targets=aim.targets, low=0.8, high=1)
         faults.append(replace(_timed(rng, template, aim.at_s, rng.choice(AIMED_LENGTHS) * detect_s), when=aim.when))
     return Round(faults, GAP * detect_s)
 

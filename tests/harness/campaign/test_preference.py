@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.campaign import coverage, forecast, report
+from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem
@@ -18,6 +19,8 @@ from onethrone.harness.campaign.plan import Target, from_document
 from onethrone.harness.campaign.preference import COMMON, PREFERRED, Growth, PairCounts
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.plan import generator
+from onethrone.harness.plan.schema import system_of
+from onethrone.harness.runs import run_schedule
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import run_value, simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -80,6 +83,14 @@ def test_a_repeat_prefers_the_same_pairs(tmp_path: Path) -> None:
     assert job.prefer
 
 
+def test_the_plan_of_a_run_has_the_pairs_of_its_job(tmp_path: Path) -> None:
+    controller = Controller(tmp_path, from_document(ETCD), 0.0, lambda _: None)
+    run, _ = controller._run_plan(Job("h1", "hosts", "lab:5", "etcd", 3, "crashes", prefer=("kill:voter",)), tmp_path)
+    controller.state.close()
+    schedule = run_schedule.draw(run, system_of(run), set(BACKENDS)).schedule
+    assert {(fault.kind, fault.when.event) for fault in schedule.faults if fault.when} == {("kill", "vote granted")}
+
+
 def test_pairs_that_cannot_be_reached_get_a_small_share_of_a_night_and_entries_stay_short() -> None:
     reachable, unreachable = ([f"{kind}:{n}" for n in range(30)] for kind in ("kill", "pause"))
     counts, tries = PairCounts({"all": reachable + unreachable}), Counter[str]()
@@ -102,13 +113,14 @@ def test_a_lease_has_its_own_states_and_a_planted_bug_has_no_pairs() -> None:
     assert {pairs.Pair.parse(pair).state for pair in drawable["lease"]["crashes"]} == set(pairs.LEASE_STATES)
 
 
-@pytest.mark.parametrize("state", [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER])
-def test_a_fault_that_is_aimed_at_a_state_of_an_election_meets_it(state: str) -> None:
-    run, variety = run_value(0, 5, "", SimulatorSettings()), storm.Variety(0, 0, tuple(EVENT_LINES), [f"flap:{state}"])
-    drawn = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", "flap"], variety=variety)
-    aimed = [fault for pair in pairwise(drawn.faults) if pair[0].when for fault in pair]  # each with its kill
+@pytest.mark.parametrize("pair", ["flap:candidate", "flap:voter", "stop:new-leader"])
+def test_a_fault_that_is_aimed_at_a_state_of_an_election_meets_it(pair: str) -> None:
+    kind, state = pairs.Pair.parse(pair)
+    run, variety = run_value(0, 5, "", SimulatorSettings()), storm.Variety(events=tuple(EVENT_LINES), prefer=[pair])
+    drawn = generator.draw(run, 60, 1.5, capabilities=BACKENDS, kinds=["kill", kind], variety=variety)
+    aimed = [fault for two in pairwise(drawn.faults) if two[0].when for fault in two]  # each with the one that deposes
     covered = coverage.of(simulate(0, schedule=drawn.only(aimed[:6]), parameters=SimulationParameters()).ops)
-    assert covered.victims["flap"] == {state: 3}
+    assert covered.victims[kind][state] == 3
 
 
 # ---- the morning -----------------------------------------------------------------------------------------------------
