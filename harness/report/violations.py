@@ -47,7 +47,7 @@ def statement_of(promise: str, words: Vocabulary) -> str:
 
 
 def in_own_words(name: str, words: Vocabulary) -> str:
-    """A count's name in the system's words: for Raft, `epochs` is "terms".  A promise has one name everywhere."""
+    """The name of a promise or of a count as the page shows it: for Raft, `epochs` is "terms"."""
     return f"{words.epoch}s" if name == "epochs" else visible(name)
 
 
@@ -105,7 +105,7 @@ def promise_row(result: Result, explanations: Mapping[str, str], words: Vocabula
         reasons.insert(0, f"not judged: {explanation}")
     undecided = "unknown" if result.tested or result.must_be_tested else "not tested"
     return {
-        "name": visible(result.name),
+        "name": in_own_words(result.name, words),
         "statement": visible(result.description) or statement_of(result.name, words),
         "status": {True: "held", False: "broken", "unknown": undecided}[result.valid],
         "violations": result.violation_count,
@@ -129,7 +129,7 @@ def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
         "b": None if violation.until is None else violation.until // US,
         **({"cause": [time // US for time in focus]} if focus and focus[1] < violation.time else {}),
         "condition": words.fill(promise.condition) if promise else "",
-        "promise": visible(violation.promise),
+        "promise": in_own_words(violation.promise, words),
         "message": visible(violation.message),
         "op": violation.ops[0] if violation.ops else 0,
         **({"quorumless": list(map(visible, violation.servers))} if violation.promise == "stepping-down" else {}),
@@ -144,6 +144,7 @@ def by_damage(rows: Sequence[ViolationRow], verdict: Verdict) -> list[DamageCard
     for damage in reversed(verdict.damage):
         of_type, end = list(rows[damage.violation - 1 : end]), damage.violation - 1
         promise = of_type[0].violation.promise
+        name = in_own_words(promise, verdict.words)
         statement = descriptions.get(promise) or statement_of(promise, verdict.words)
-        cards.append(DamageCard(visible(damage.text), visible(promise), statement, of_type, unlisted.pop(promise, 0)))
+        cards.append(DamageCard(visible(damage.text), name, statement, of_type, unlisted.pop(promise, 0)))
     return cards[::-1]
