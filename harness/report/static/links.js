@@ -60,8 +60,8 @@ const openTarget = () => {
   for (let e = folded; e; e = e.parentElement.closest('details')) e.open = true;
   if (folded) target.scrollIntoView();
 };
-/* The commands name the run's folder as it was when the page was made.  If the page lies in that folder still, they
-   get the path that it has now, so that they work from any directory and on any machine. */
+/* The commands name the run's folder as it was when the page was made.  A relative path stays while it leads to the
+   page.  Otherwise, if the page lies in that folder still, they get its full path, so that they work on any machine. */
 const UNQUOTED = /^[\w@%+=:,./-]+$/;
 const SMALLEST_CASE = 'failing'; // the link that `shrink` makes to a run
 const pathOfPage = () => {
@@ -77,6 +77,8 @@ const locate = (word) => {
   if (location.protocol !== 'file:' || !UNQUOTED.test(folder) || start < 0 || (start && word[0] !== '/')) return word;
   const here = pathOfPage().replace(/\/[^/]*$/, '');
   if (![folder.split('/').pop(), SMALLEST_CASE].includes(here.split('/').pop())) return word;
+  if (!start && here.endsWith(`/${folder}`)) return word;
+  for (const hint of document.querySelectorAll('.where')) hint.remove();
   return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(start + folder.length);
 };
 /* Each word is an element, so that a line does not break at the hyphens of an option. */

@@ -148,6 +148,21 @@ def test_the_commands_of_a_smallest_case_follow_its_folder(
             assert shlex.split(page.locator("#next").text_content() or "") == ["onethrone", "check", str(folder)]
 
 
+def test_a_relative_path_stays_while_it_leads_to_the_page(
+    chromium: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    made, moved = tmp_path / "results" / "run", tmp_path / "moved" / "run"
+    made.mkdir(parents=True)
+    write_report(made, check(good().write(made / "history.jsonl")), made / "report.html", "")
+    shutil.copytree(made, moved)
+    with chromium.new_page() as page:
+        for folder, name, hints in ((made, "results/run", 1), (moved, moved, 0)):
+            page.goto((folder / "report.html").as_uri())
+            expect(page.locator("#next span").last).to_have_text(str(name))
+            expect(page.get_by_text("Run commands in the folder that contains results/.")).to_have_count(hints)
+
+
 def test_the_commands_name_the_folder_that_the_page_is_in(chromium: Browser, tmp_path: Path) -> None:
     made, sent = tmp_path / "run", tmp_path / "it's mine" / "run"
     made.mkdir()
