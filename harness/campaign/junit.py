@@ -50,7 +50,7 @@ def _systems(suites: ET.Element, results: CampaignResults) -> None:
         elif system.word == "unknown" and verdict.doubts:
             add_result(case, "error", system.outcome, "", "unknown")
         labels = (by_system.label(system.name, system.backend, 1), untested.ALL)
-        facts = [f"{quantity(results.elections(system), 'election')}.", *system.facts]
+        facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
         ET.SubElement(case, "system-out").text = clean("\n".join([" ".join(facts), *gaps]))
 

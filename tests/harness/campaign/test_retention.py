@@ -20,7 +20,7 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem
 from onethrone.harness.campaign.plan import PLAN, Retention
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.totals import RunCounts, read_totals
 from tests.support.campaign_folders import PLAN_OF_ONE, failing, make_job
 
 RUN_BYTES = 100_000
@@ -36,8 +36,10 @@ def night(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[int]:
         for number, outcome in enumerate(runs, 1):
             job = make_job(number)
             outcome.folder, outcome.bytes, outcome.coverage.epochs = f"runs/{job.id}/{job.id}/1Z", RUN_BYTES, 10
-            for each in (*outcome.failures, *outcome.unknowns):
-                each.folder = outcome.folder
+            for failure in outcome.failures:
+                failure.folder = outcome.folder
+            for problem in outcome.unknowns:
+                problem.folder = outcome.folder
             (folder / outcome.folder).mkdir(parents=True)
             outcomes.save(outcome, folder / "runs" / job.id)
             state.append("plan", job=msgspec.to_builtins(job))
@@ -91,6 +93,6 @@ def test_the_rows_of_a_long_night_keep_its_rare_verdicts(tmp_path: Path, monkeyp
 def test_the_chart_over_time_has_every_run_in_a_bounded_number_of_periods() -> None:
     total = outcome_sum.SystemSum("hosts", "etcd")
     for second in range(5000):
-        total.add_verdicts(second, outcome_sum.RunCounts(valid=1))
+        total.add_verdicts(second, RunCounts(valid=1))
     assert len(total.periods) <= outcome_sum.PERIODS_MAX
     assert sum(runs["valid"] for runs in total.periods.values()) == 5000
