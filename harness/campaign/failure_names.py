@@ -58,7 +58,7 @@ def _latest_campaign(all_results: Path, name: str) -> Path:
 
 def _own_groups(failure: SystemFailure) -> list[FailureGroup]:
     """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
-    return [group for group in failure.groups if group.target == failure.target]
+    return [group for group in failure.groups if group.target in failure.targets]
 
 
 def _run(campaign: Path, failure: SystemFailure) -> Path | None:

@@ -6,13 +6,13 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (how long it intends to run)
+`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `drawable`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
 `count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
-`thin`         the folder of a passing run was removed: `id`
+`thin`         the folder of a run on hosts was removed: `id`, and the `bytes` that this freed
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
 `machine`      the Dask worker `name` takes runs, or `why` it does not
 `announce`     the webhook is called for an `event`
@@ -93,6 +93,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The batch is a guided search."""
     repeats: str = ""
     """The id of the run that this one repeats, because its hosts made it unknown."""
+    prefer: tuple[str, ...] = ()
+    """The pairs at which a run on hosts aims (`harness.campaign.preference`)."""
     attempt: int = 1
     """2 for a repeat, 3 for the repeat of that."""
     replaces: str = ""

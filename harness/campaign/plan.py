@@ -67,7 +67,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
@@ -230,10 +230,12 @@ class Budget(msgspec.Struct, frozen=True):
 
 
 class Retention(msgspec.Struct, frozen=True):
-    """What is kept of runs.  Failing runs on hosts are always kept whole."""
+    """How many runs are kept.  Those that the morning page points to stay in any case (`campaign.retention`)."""
 
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
-    """Passing runs on hosts, each with its report, but without logs and journals (`harness.campaign.retention`)."""
+    """Passing runs on hosts, each with its report, but without logs and journals."""
+    failing: Annotated[int, Meta(ge=1, le=1000)] = 10
+    """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
     failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
     """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 
@@ -270,7 +272,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         default_factory=lambda: {
             "all": (),
             "crashes": ("kill", "stop", "host-kill", "pause"),
-            "network": ("partition", "flap", "loss", "rate", "slow"),
+            "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
             "time": ("clock", "pause", "kill"),
         }
     )
@@ -452,11 +454,17 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         reasons |= checks.in_every_role(
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
-        if system.profile().lease and plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS).items():
+        if system.profile().lease and _has_default_fault_sets(plan):
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
     return reasons
+
+
+def _has_default_fault_sets(plan: CampaignPlan) -> bool:
+    """Those of an earlier version count, so that its campaign is resumed with the same faults."""
+    earlier = ("network", ("partition", "flap", "loss", "rate", "slow"))
+    return plan.fault_sets.items() <= {*(CampaignPlan().fault_sets | REFUSALS).items(), earlier}
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
@@ -648,9 +656,7 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
         problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
     for fault_set, kinds in plan.fault_sets.items():
         problems += [
-            Problem("fault_sets", fault_set, f"there is no {k!r}{did_you_mean(k, KINDS)}")
-            for k in kinds
-            if k not in KINDS
+            Problem("fault_sets", fault_set, f"there is no {k!r}{kind_hint(k)}") for k in kinds if k not in KINDS
         ]
     names = [target.name for target in plan.targets]
     problems += [
@@ -713,7 +719,7 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
     problems += [
-        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
+        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{kind_hint(kind)}")
         for kind in plan.hosts.unsupported_faults
         if kind not in KINDS
     ]

@@ -83,7 +83,7 @@ limit_s = 60.0                # simulated seconds of a random seed's run
 [fault_sets]                  # the kinds of fault to draw (docs/faults.md)
 all = []                      # every kind that the hosts can do
 crashes = ["kill", "stop", "host-kill", "pause"]
-network = ["partition", "flap", "loss", "rate", "slow"]
+network = ["partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"]
 time = ["clock", "pause", "kill"]
 
 [[targets]]                   # a system under test; each run takes one target, one size, one fault set
@@ -148,7 +148,8 @@ on = ["first-failure", "end"]
 disk_mb = 20000.0             # for everything that the campaign keeps
 free_mb = 1000.0              # to leave free on the disk
 
-[retention]                   # failing runs on hosts are always kept complete
+[retention]                   # runs that the report points to are always kept
 passing = 40                  # passing runs on hosts to keep, compressed
+failing = 10                  # whole runs on hosts to keep for each failure, and of unknown runs
 failing_seeds = 5             # folders of simulated runs to keep for each failure
 """

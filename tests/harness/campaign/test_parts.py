@@ -26,9 +26,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Retention, SimulatorSection, Target
-from onethrone.harness.campaign.retention import Highlights, next_to_remove
-from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, SimulatorSection, Target
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
@@ -69,8 +67,52 @@ def killed() -> Story:
 def test_a_fault_is_counted_by_its_word_and_by_the_state_that_its_victim_was_in(killed: Story, tmp_path: Path) -> None:
     result = read(killed, tmp_path)
     assert result.faults == {"kill": {"leader": 1}}
-    assert result.victims == {"kill": {"leading broadcast": 1}}
+    assert result.victims == {"kill": {"leader": 1}}
     assert result.epochs == 2
+
+
+@pytest.mark.parametrize(
+    ("host", "at", "state"),
+    [
+        ("n1", 0.3, "booting"),
+        ("n1", 2.1, "follower"),
+        ("n3", 2.1, "down"),
+        ("n2", 2.5, "candidate"),
+        ("n2", 2.76, "new-leader"),
+        ("n2", 2.8, "new-leader"),
+        ("n1", 2.81, "voter"),
+        ("n2", 4.0, "leader"),
+        ("n1", 4.0, "follower"),
+        ("n3", 5.3, "booting"),
+        ("n3", 5.6, "follower"),
+    ],
+)
+def test_a_fault_meets_the_state_of_the_election_at_its_instant(
+    host: str, at: float, state: str, killed: Story, tmp_path: Path
+) -> None:
+    killed.started("n3", at=5.1)
+    killed.state("n3", at=5.2)
+    killed.follow("n3", "n2", 2, at=5.5)
+    hit(killed, "pause", host, at=at, until=at + 0.02, effects=[{"paused": [host]}])
+    assert read(killed, tmp_path).victims["pause"] == {state: 1}
+
+
+@pytest.mark.parametrize(
+    ("of_n1", "of_n2"),
+    [
+        ({}, {"candidate_epoch": 2}),
+        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 1, "to": 3}}),
+        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 2, "to": 2}}),
+    ],
+)
+def test_of_two_servers_without_a_leader_the_one_that_asks_for_votes_is_the_candidate(
+    of_n1: dict[str, Any], of_n2: dict[str, Any], killed: Story, tmp_path: Path
+) -> None:
+    killed.state("n1", at=2.3, **of_n1)
+    killed.state("n2", at=2.3, **of_n2)
+    hit(killed, "clock", "n1", at=2.4, until=2.5, effects=[])
+    hit(killed, "clock", "n2", at=2.6, until=2.7, effects=[])
+    assert list(read(killed, tmp_path).victims["clock"]) == ["voter", "candidate"]
 
 
 def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed: Story, tmp_path: Path) -> None:
@@ -121,12 +163,12 @@ def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
 
 
 def test_what_was_never_reached_is_listed() -> None:
-    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"LOOKING": 1}})
+    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"candidate": 1}})
     never = coverage.unreached(result, ["kill", "partition"])
     assert "kill of leader" not in never["faults"]
     assert "kill of all" in never["faults"]
-    assert "kill while LOOKING" not in never["victims"]
-    assert "kill while leading discovery" in never["victims"]
+    assert "kill while candidate" not in never["victims"]
+    assert "kill while new-leader" in never["victims"]
     assert "isolate" in never["partitions"]
     assert not any("pause" in text for text in never["faults"])
 
@@ -266,44 +308,6 @@ def test_only_the_time_that_controllers_were_at_it_counts() -> None:
 # ---- retention -------------------------------------------------------------------------------------------------------
 
 
-def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tmp_path: Path) -> None:
-    plan = msgspec.structs.replace(CampaignPlan(), retention=Retention(passing=4))
-    state = CampaignState(tmp_path, plan, lambda text: None)
-    for number in range(1, 33):
-        job = make_job(number)
-        run = tmp_path / "runs" / job.id / job.id / f"20261128T0000{number:02}Z"
-        run.mkdir(parents=True)
-        (run / "history.jsonl.gz").write_bytes(b"x" * 100)
-        state.append("plan", job=msgspec.to_builtins(job))
-        failing = number % 8 == 0
-        outcome = JobOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
-        outcome.judged(not failing)
-        state.count(job, outcome)
-    saved = sorted(int(path.name[1:]) for path in (tmp_path / "runs").iterdir() if list(path.glob("*/*")))
-    state.close()
-    failing_ones, passing = [n for n in saved if n % 8 == 0], [n for n in saved if n % 8]
-    assert failing_ones == [8, 16, 24, 32]
-    assert len(passing) == 4
-    assert passing[0] < 16 < passing[-1]
-    assert read_totals(tmp_path).kept_bytes == 800
-    assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
-
-
-def test_runs_that_the_morning_page_points_to_are_removed_last() -> None:
-    plain = Highlights("etcd", [10.0], (1.0, None, None), set())
-    runs = {
-        "h00001": plain._replace(slowest_ms=[900.0, 800.0, 700.0]),
-        "h00002": plain._replace(longest_s=(5.0, None, None)),
-        "h00003": plain._replace(errors={"panic"}),
-        "h00004": plain._replace(target="zookeeper"),
-        "h00005": plain._replace(errors={"panic"}),
-        "h00009": plain,
-    }
-    for expected in ("h00009", "h00005"):
-        assert next_to_remove(runs) == expected
-        del runs[expected]
-
-
 def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> None:
     history = Path("tests/histories/good-run.jsonl").read_bytes()
     (tmp_path / "history.jsonl").write_bytes(history)
@@ -404,7 +408,7 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_a
     kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
     job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = results.CampaignResults(tmp_path, kills, Totals(), [])
+    total = results.CampaignResults(tmp_path, kills, Totals(), outcome_sum.OutcomeSum())
     total.outcomes.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
     row = summary_file.summary(total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
