@@ -50,7 +50,7 @@ from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.narrative import describe_op
-from onethrone.harness.report.next_steps import known_finding, next_steps, where_to_run
+from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.harness.report.story import tell
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
@@ -186,7 +186,6 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "on_timeline": on_timeline,
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
-        "where_to_run": visible(where_to_run(history)),
         "words": timeline.words,
         "story_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),

@@ -26,6 +26,7 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
 from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp, visible
+from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
@@ -120,11 +121,11 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
             step._replace(command=rerun_command) if rerun_command and step.command == view["rerun"] else step
             for step in view["next_steps"]
         ],
+        "where_to_run": visible(where_to_run(Path(view["folder"]))),
         "started": started,
         "program": version.full(),
     }
     defaults = {"folder_url": "", "campaign_url": "", "election": AMONG_SERVERS, "lease": None, "incident": None}
-    defaults["where_to_run"] = ""
     return _PAGE.render({**defaults, **view, **context}, _script())
 
 
