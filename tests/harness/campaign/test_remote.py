@@ -91,7 +91,7 @@ def caught_with_a_job(cluster: Cluster, worker: int, file: str, number: signal.S
 def counted_remotely(campaign: Path) -> set[str]:
     counted = set(ids(campaign, "count"))
     last_begun = {entry["id"]: entry for entry in entries(campaign, "begin")}
-    return {name for name in counted if "on" in last_begun[name]}
+    return {name for name in counted if "on" in last_begun.get(name, ())}
 
 
 def is_clean(cluster: Cluster, worker: str = "*") -> bool:
@@ -153,6 +153,7 @@ def test_labs_on_workers_survive_a_killed_worker_a_frozen_one_and_a_killed_contr
         process.send_signal(signal.SIGINT)
         process.wait(120)
     assert_counted_once(campaign, killed, frozen, orphaned)
+    assert "Traceback" not in (cluster.folder / "log").read_text()
 
 
 @pytest.mark.lab
