@@ -13,8 +13,9 @@ asks first.
 The rules:
 
 1.  One lab always has room.
-2.  Another one starts only while the cores are less than `BUSY_MAX` busy, and the memory has room for it.  Starts are
-    spaced out, so that the load of one lab shows before the next, and their boots do not coincide.
+2.  The cost of a lab is the recent load of the machine, divided by the labs that ran.  Another one starts if that
+    brings the cores closer to `BUSY`, and the memory has room for it.  The present load would mislead: a lab that boots
+    or ends takes little.  Starts are spaced out, so that boots do not coincide.
 3.  Starvation lowers the limit to three quarters of the labs that run, and each `HOLD_S` without it raises the limit
     again, as TCP's congestion control does.  The pool measures starvation as a host does, so it backs off while the
     runs are still judged.  No run is stopped for it.
@@ -35,10 +36,11 @@ from typing import NamedTuple
 from onethrone.nemesis.injector.starvation import StarvationMonitor
 
 LABS_PER_CORE_MAX = 6
-BUSY_MAX = 0.8
-SAMPLE_S, SMOOTHING_S = 0.5, 3.0
-"""Seconds between two measurements of the load, and the time constant of its average."""
-SPACING_S = 3.0
+BUSY = 0.9
+"""The share of the cores to keep in use."""
+SAMPLE_S, SMOOTHING_S = 0.5, 15.0
+"""Seconds between two measurements of the load, and the time constant of the averages."""
+SPACING_S = 4.0
 """Seconds between two starts on a single core."""
 HOLD_S = 20.0
 """Seconds for which a new limit stays."""
@@ -139,7 +141,7 @@ class Pool:
         self._machine, self._clock, self._is_fixed = machine or Machine(), clock, bool(jobs)
         self.maximum = self.size = jobs or math.ceil(LABS_PER_CORE_MAX * self._machine.cores)
         self._load = Load(0.0, 0, False)
-        self._busy_on_average = 0.0
+        self._mean_busy = self._mean_labs = 0.0
         self._running = 0
         self._starts: list[float] = []
         """When the labs started that may still be booting."""
@@ -156,7 +158,7 @@ class Pool:
         self._starts = [at for at in self._starts if now - at < BOOT_S]
         spaced = not self._starts or now - self._starts[-1] >= SPACING_S / self._machine.cores
         has_memory = self._load.available_bytes >= (len(self._starts) + 1) * LAB_BYTES
-        has_cores = max(self._load.busy, self._busy_on_average) < BUSY_MAX
+        has_cores = self._mean_busy * (running + 0.5) < BUSY * self._mean_labs
         return not running or (running < self.size and spaced and has_memory and has_cores)
 
     def started(self) -> None:
@@ -171,7 +173,8 @@ class Pool:
 
     def _measure(self, now: float) -> None:
         self._load, weight = self._machine.measure(), 1 - math.exp((self._measured_at - now) / SMOOTHING_S)
-        self._busy_on_average += weight * (self._load.busy - self._busy_on_average)
+        self._mean_busy += weight * (self._load.busy - self._mean_busy)
+        self._mean_labs += weight * (self._running - self._mean_labs)
         self._measured_at = now
         if self._load.starved:
             self._back_off(now)

@@ -16,7 +16,7 @@ GB = 1 << 30
 
 
 class Model(Machine):
-    """Two cores, on which labs of 40 s come and go.  Each takes a share of the cores, and memory once it has booted."""
+    """Two cores, on which labs of 40 s come and go.  Once booted, each takes memory and a share of the cores."""
 
     def __init__(self, lab_share: float, jobs: int | None = None, memory_gb: float = 64, starves_at: int = 99) -> None:
         self.cores, self.now = 2, 0.0
@@ -27,7 +27,7 @@ class Model(Machine):
     def measure(self) -> Load:
         booted = sum(self.now - at > 3 for at in self.starts)
         labs = len(self.starts)
-        return Load(min(1, labs * self.lab_share), round((self.memory_gb - booted) * GB), labs >= self.starves_at)
+        return Load(min(1, (booted + (labs - booted) / 2) * self.lab_share), round((self.memory_gb - booted) * GB), labs >= self.starves_at)
 
     def labs_for(self, seconds: int) -> list[int]:
         """The number of labs in each tenth of a second."""
@@ -42,7 +42,7 @@ class Model(Machine):
         return labs
 
 
-@pytest.mark.parametrize(("lab_share", "least", "most"), [(0.01, 11, 12), (0.15, 5, 7), (0.45, 1, 2), (1.0, 1, 1)])
+@pytest.mark.parametrize(("lab_share", "least", "most"), [(0.01, 11, 12), (0.15, 5, 7), (0.45, 1.8, 3), (1.0, 1, 2)])
 def test_the_number_of_labs_follows_what_one_costs(lab_share: float, least: int, most: int) -> None:
     labs = Model(lab_share).labs_for(300)[600:]
     assert least <= sum(labs) / len(labs) <= max(labs) <= most
@@ -85,7 +85,7 @@ def test_this_machine_is_busy_with_a_loop_on_each_core() -> None:
     loops = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in os.sched_getaffinity(0)]
     try:
         machine = Machine()
-        until(lambda: machine.measure().busy > pools.BUSY_MAX, "the machine is busy")
+        until(lambda: machine.measure().busy > pools.BUSY, "the machine is busy")
     finally:
         for loop in loops:
             loop.kill()
