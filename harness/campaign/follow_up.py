@@ -30,7 +30,17 @@ def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int | None = 1) -
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
     out, budget = str(shrunk_folder(campaign, job)), f"{shrink_s:g}s"
-    return ["command", "shrink", run, "--out", out, "--budget", budget, "--json", *(["--jobs", str(jobs)] if jobs else [])]
+    return [
+        "command",
+        "shrink",
+        run,
+        "--out",
+        out,
+        "--budget",
+        budget,
+        "--json",
+        *(["--jobs", str(jobs)] if jobs else []),
+    ]
 
 
 def shrunk_folder(campaign: Path, job: Job) -> Path:

@@ -44,6 +44,7 @@ from onethrone.checker.schema import InvalidValue
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, signals
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.provision.registry import is_local
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
 from onethrone.harness.plan.trust import NO_TRUST, Trust
@@ -220,10 +221,10 @@ class Series:
         return HarnessError(f"{self.folder}: cannot be written: {error.strerror}", remedy="Free some space there.")
 
     def _has_room(self) -> bool:
-        """See rule 2.  The runs of one series all have their hosts made, or none has."""
+        """See rule 2.  The runs of one series all have their hosts made here, or none has."""
         if not self._started:
             return True
-        return host_spec(self._started[0].request.plan.hosts).provisioned and self.pool.has_room(len(self._started))
+        return is_local(host_spec(self._started[0].request.plan.hosts)) and self.pool.has_room(len(self._started))
 
     def _start(self, request: Request) -> None:
         plan = request.plan.replace(name=request.plan.name or system_of(request.plan).profile().name)

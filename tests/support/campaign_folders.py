@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shutil
 from pathlib import Path
 from typing import Any
@@ -12,9 +13,10 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT, ZAB
-from onethrone.harness.campaign import forecast
+from onethrone.harness.campaign import forecast, host_run
+from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.journal import SIMULATOR, SPEC, CampaignJournal, Job, JobSpec
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, SimulatorSection, Target
 from onethrone.harness.campaign.state import CampaignState
@@ -143,3 +145,24 @@ def _case(campaign: Path, promise: str, faults: list[str], failures: int) -> Cas
     (campaign / case.run / "schedule.json").touch()
     (campaign / case.test).touch()
     return case
+
+
+def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
+    """Judges and counts a run that left this history, and printed this."""
+    folder = state.folder / "runs" / job.id
+    run = folder / job.id / "20261201T210000Z"
+    run.mkdir(parents=True)
+    (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
+    (folder / "out").write_text(json.dumps(printed))
+    if text:
+        (run / "history.jsonl").write_text(text)
+        (run / "report.html").touch()
+    host_run.judge(state.folder, folder, how, "" if how == "complete" else "it ended early")
+    loaded = outcomes.load(folder)
+    assert loaded is not None
+    state.count(job, loaded)
+    return loaded
+
+
+def first_run(state: CampaignState) -> Job:
+    return state.next_run("hosts", "lab:3").job

@@ -20,8 +20,7 @@ from onethrone.harness.campaign.verdict import decide
 from tests.checker.lease_story import handover
 from tests.checker.shared_stories import FAST_LEASE, outage
 from tests.checker.story import Story
-from tests.harness.campaign.test_repeats import first_run, judged
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, first_run, judged
 
 PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", on=(HOSTS,), speedup=4, twin_of="plain"), Target(on=(HOSTS,))))
 OVERLAP, CLEAN = handover(stops_at=25), handover()

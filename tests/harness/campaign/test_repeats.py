@@ -11,16 +11,13 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.harness.campaign import coverage, host_run, markdown, report
-from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign import coverage, markdown, report
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.journal import SPEC, Job, JobSpec
-from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.verdict import decide
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, first_run, judged
 from tests.support.paths import HISTORIES
 
 
@@ -40,27 +37,6 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
     opened = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
     yield opened
     opened.close()
-
-
-def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
-    """Judges and counts a run that left this history, and printed this."""
-    folder = state.folder / "runs" / job.id
-    run = folder / job.id / "20261201T210000Z"
-    run.mkdir(parents=True)
-    (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
-    (folder / "out").write_text(json.dumps(printed))
-    if text:
-        (run / "history.jsonl").write_text(text)
-        (run / "report.html").touch()
-    host_run.judge(state.folder, folder, how, "" if how == "complete" else "it ended early")
-    loaded = outcomes.load(folder)
-    assert loaded is not None
-    state.count(job, loaded)
-    return loaded
-
-
-def first_run(state: CampaignState) -> Job:
-    return state.next_run("hosts", "lab:3").job
 
 
 @pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (BROKEN, True)], ids=["", "broken"])

@@ -27,7 +27,11 @@ class Model(Machine):
     def measure(self) -> Load:
         booted = sum(self.now - at > 3 for at in self.starts)
         labs = len(self.starts)
-        return Load(min(1, (booted + (labs - booted) / 2) * self.lab_share), round((self.memory_gb - booted) * GB), labs >= self.starves_at)
+        return Load(
+            min(1, (booted + (labs - booted) / 2) * self.lab_share),
+            round((self.memory_gb - booted) * GB),
+            labs >= self.starves_at,
+        )
 
     def labs_for(self, seconds: int) -> list[int]:
         """The number of labs in each tenth of a second."""
