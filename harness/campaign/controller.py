@@ -452,10 +452,16 @@ class Controller:
             budget_s, step = limits.shrink_s, job.kind
             # After its search, `shrink` still has to explain and save the result.
             deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
-        jobs = None if job.shrinks_on_hosts and not self.plan.hosts.jobs else 1
-        child = ChildProcess(follow_up.arguments(job, self.folder, budget_s, jobs), folder, limits.end_s)
+        argv = follow_up.arguments(job, self.folder, budget_s, self._labs_to_shrink(worker))
+        child = ChildProcess(argv, folder, limits.end_s)
         child.allow(deadline_s, step)
         return child
+
+    def _labs_to_shrink(self, worker: Worker) -> int:
+        """Half of those that run, since the pool then gives way to their load.  One with a fixed size would not."""
+        if worker.pool is None or self.plan.hosts.jobs:
+            return 1
+        return 1 + sum(each.pool is worker.pool and each.child is not None for each in self.workers) // 2
 
     def _run_plan(self, job: Job, folder: Path) -> tuple[Plan, float]:
         """The plan of a run on hosts, and the length of its schedule.  Raises OSError."""

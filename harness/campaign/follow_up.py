@@ -21,26 +21,13 @@ KINDS = ("replay", "shrink")
 _NARRATIVE_MAX = 4000
 
 
-def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int | None = 1) -> list[str]:
-    """The child's arguments for `harness.cli.worker`.  A shrink gets this many labs, or processes.
-
-    With None it has a pool of its own.  That watches the same machine as the campaign's, so the two share the room.
-    """
+def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[str]:
+    """The child's arguments for `harness.cli.worker`.  A shrink gets this many labs, or processes."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
     out, budget = str(shrunk_folder(campaign, job)), f"{shrink_s:g}s"
-    return [
-        "command",
-        "shrink",
-        run,
-        "--out",
-        out,
-        "--budget",
-        budget,
-        "--json",
-        *(["--jobs", str(jobs)] if jobs else []),
-    ]
+    return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", str(jobs), "--json"]
 
 
 def shrunk_folder(campaign: Path, job: Job) -> Path:
