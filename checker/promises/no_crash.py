@@ -3,7 +3,8 @@
 The rules.  The first that applies to a `stopped` decides:
 
 1.  It is ours if we asked for it, or if a fault on the server's process, disk or data may have been active.
-2.  It is by design if the system declares it, and a fault that permits it is active or has just ended.
+2.  It is by design if the system declares it, and a fault that permits it is active or has just ended, or the
+    run is stopping its servers.
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
 4.  It is explained if the server has not rejoined since a fault of rule 1.
 5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
@@ -174,6 +175,8 @@ class ExitRecord:
             self.unexplained = [one for one in self.unexplained if one.op is not first]
 
     def _is_permitted(self, op: Op, stopped: Stopped) -> bool:
+        if stopped.permitted_by and self.cluster.fault_state.phase == "end":  # a leader loses its quorum then
+            return True
         since = op.earliest - self.cluster.run.boot_ns
         active = {fault["f"] for fault in self.cluster.active_faults()}
         return any(kind in active or self._kinds_until.get(kind, -FOREVER) >= since for kind in stopped.permitted_by)

@@ -190,6 +190,15 @@ def test_an_exit_by_design_needs_the_fault_that_permits_it(kind: str, at: float,
     assert (answer(verdict), "exited by design 1 time." in verdict.summary) == (expected, expected == "valid")
 
 
+@pytest.mark.parametrize(("design", "expected"), [({"permitted_by": ["partition"]}, "valid"), ({}, "crash")])
+def test_a_leader_may_exit_by_design_while_the_run_stops_its_followers(
+    design: dict[str, Any], expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    exits(story, PANIC | design, 95)
+    assert answer(judged(story, tmp_path)) == expected
+
+
 def test_a_crash_counts_once_in_a_run_with_groups(tmp_path: Path) -> None:
     story = Story(3, groups={"a": ["n1", "n2", "n3"], "b": ["n1", "n2", "n3"]})
     story.entries = [entry for entry in story.entries if entry[2].f != "state"]

@@ -56,6 +56,8 @@ class Server:
     def is_by_design(self, n: int) -> bool:
         stop, faults = self.run.sorted[n], self.run.snapshots[n].faults
         kinds = fields_of(stop).get("permitted_by", ())
+        if kinds and self.run.snapshots[n].phase == "end":
+            return True
         steps = [op for op in self.run.sorted[:n] if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
         last = {op["value"]["fault"]: (op["type"], op["value"]["step"]) for op in steps if op["f"] in kinds}
         over = (("ok", "stop"), ("fail", "start"))
