@@ -280,19 +280,28 @@ class Injector:
             self.received.setdefault(stream, 0)
         self.request("tail", deadline_s, stream=stream, path=path, offset=offset).expect()
 
-    def drain(self, deadline_s: float = 30.0) -> dict[str, dict[str, int]]:
+    def drain(self, deadline_s: float = 30.0, shutdown_ns: int | None = None) -> dict[str, dict[str, int]]:
         """By stream: how many lines the file holds ("sent") and how many came ("received"), after all that were there.
 
-        A last line without an end is one, too.  Raises HostError.
+        A last line without an end is one, too, unless it began after `shutdown_ns`, by our `time.monotonic_ns`:
+        a signal of ours has torn that one.  Raises HostError.
         """
         counts = {}
         for stream, summary in self.request("drain", deadline_s).expect()["streams"].items():
-            rest = [summary["rest"]] if summary["rest"] else []
+            is_lost = summary["rest"] and not self._is_after(summary["whole_at"], shutdown_ns)
+            rest = [summary["rest"]] if is_lost else []
             if rest:
                 self._deliver(stream, rest)
             sent = summary["lines"] + len(rest) + self._lost_lines.get(stream, 0)
             counts[stream] = {"sent": sent, "received": self.received.get(stream, 0)}
         return counts
+
+    def _is_after(self, host_ns: int, controller_ns: int | None) -> bool:
+        """Whether a time of the host's is surely after one of ours."""
+        with suppress(TimeUnknown):
+            at_ns, error_ns = self.clock.to_controller_time(host_ns)
+            return controller_ns is not None and at_ns - error_ns > controller_ns
+        return False
 
     # ---- the channel -------------------------------------------------------------------------------------------------
 

@@ -65,7 +65,10 @@ ANSWER_S = 10.0
 LAST_STOP_S = 2.0
 """Seconds that the leader has to exit at the end of a run, once its followers are gone."""
 FAST_WAIT_MIN_S = 1.0
-"""The least time that a server of a fast run has to stop, or to step down: neither gets faster beyond a point."""
+"""The least time that a server of a fast run has to step down, or to stop at the end.
+
+A fault's graceful stop keeps its usual time: saving data gets no faster, and a kill could lose what a stop never would.
+"""
 
 INIT_GRACE_S = 10.0
 """Seconds that a command of `ServerSpec.init` has to say why it failed, beyond the time that it may retry."""
@@ -349,9 +352,8 @@ class Deployment:
             "clock": command.clock if is_skewed else None,
             "clock_backend": command.clock_backend,
             "supervisor": command.takes_wrappers,
+            "step_down_s": self._step_down_s,
         }
-        if host not in self._candidates:  # a candidate may need its time to release the lease
-            server |= {"stop_s": self._stop_s, "step_down_s": self._step_down_s}
         snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
         if snapshots or host in self._cluster.hosts_with(SECCOMP):
             server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
@@ -392,10 +394,11 @@ class Deployment:
         """
         self._status_poller.stop()
         self._probations.stop()
+        self.intake.shutdown_ns = time.monotonic_ns()
         stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
         followers = [host for host in self._injectors if host not in self._candidates and host != leader]
         answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)
-        answers |= self._injectors.send_all(dict.fromkeys(followers, stop), deadline_s)
+        answers |= self._injectors.send_all({host: {**stop, "stop_s": self._stop_s} for host in followers}, deadline_s)
         if leader is not None:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
             answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)

@@ -121,6 +121,8 @@ class Intake:
         """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
         self.refusal: UsageError | None = None
         """The first sign that no run of this program can be judged, such as buffered output."""
+        self.shutdown_ns: int | None = None
+        """When the run began to stop its servers, by `time.monotonic_ns`."""
         self._adding_group = threading.Lock()
         self._unreadable = dict.fromkeys(injectors, 0)
         self._new_ops: dict[str, list[int | None]] = {host: [] for host in injectors}
@@ -139,7 +141,7 @@ class Intake:
         counts: dict[str, dict[str, int | None]] = {}
         for host, injector in self._injectors.items():
             try:
-                sent = injector.drain(max(1.0, until - time.monotonic()))[EVENTS]["sent"]
+                sent = injector.drain(max(1.0, until - time.monotonic()), self.shutdown_ns)[EVENTS]["sent"]
             except (HostError, KeyError) as error:
                 LOG.warning("%s: its events could not be counted: %s", host, error)
                 sent = None

@@ -38,20 +38,23 @@ class FileStream:
         """Why the file could not be read at the last read."""
         self.since = 0
         """The last time (CLOCK_MONOTONIC, in nanoseconds) at which every line there was had been pushed; 0: never."""
+        self._whole_at = 0
+        """The same, but without the start of another line after them."""
         self._searched = 0
         """Up to where the end of a line that is too long was searched for."""
 
     def read(self) -> dict[str, Any] | None:
         """The next push, or None when there is no whole new line.  Raises OSError."""
         read_at = time.monotonic_ns()
-        push = self._read()
+        push = self._read(read_at)
         if push is None:
             self.since = read_at
         return push
 
-    def _read(self) -> dict[str, Any] | None:
+    def _read(self, read_at: int) -> dict[str, Any] | None:
         try:
             if self.offset and os.stat(self.path).st_size == self.offset:
+                self._whole_at = read_at
                 return None  # as at most reads, which must cost a slow host little
             with open(self.path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
@@ -97,7 +100,7 @@ class FileStream:
 
     def summary(self) -> dict[str, Any]:
         """How long the file is, how many whole lines it holds, how far it was read, and the `rest` beyond that: a line
-        without an end, or null.  Raises OSError."""
+        without an end, or null.  It began after the time `whole_at`.  Raises OSError."""
         size = line_count = 0
         rest: Line | None = None
         try:
@@ -111,7 +114,7 @@ class FileStream:
         except FileNotFoundError:
             if self.offset:
                 raise
-        return {"size": size, "lines": line_count, "offset": self.offset, "rest": rest}
+        return {"size": size, "lines": line_count, "offset": self.offset, "rest": rest, "whole_at": self._whole_at}
 
 
 def lines(data: bytes) -> list[Line]:

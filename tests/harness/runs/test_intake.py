@@ -46,7 +46,7 @@ HOSTS = ("n1", "n2", "n3")
 class LocalHosts:
     """Hosts that are this process: their clock is ours, and each one's file is in `folder`."""
 
-    def __init__(self, folder: Path, system: str = "onethrone", **by_host: str) -> None:
+    def __init__(self, folder: Path, system: str = "onethrone", plan: Plan | None = None, /, **by_host: str) -> None:
         nodes = {host: Node(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
         ensemble = Ensemble(nodes)
         under_test = mixed.create(system, by_host, None, ensemble)
@@ -59,7 +59,7 @@ class LocalHosts:
             {host: Remote(host) for host in HOSTS}, {}, {host: {} for host in HOSTS}, dict.fromkeys(HOSTS, "")
         )
         monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
-        self.deployment = Deployment(Plan(), cluster, under_test, "/d", msgspec.convert(value, RunOp), monitor)
+        self.deployment = Deployment(plan or Plan(), cluster, under_test, "/d", msgspec.convert(value, RunOp), monitor)
         self.intake = self.deployment.intake
         self.tails = {host: FileStream(EVENTS, str(folder / host), 0) for host in HOSTS}
         for host in HOSTS:
@@ -219,6 +219,27 @@ def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts)
     assert "it has no end" in unreadable.value["why"]
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
+
+
+@pytest.mark.parametrize("begun_before", [False, True])
+def test_a_last_line_is_no_loss_if_it_began_during_the_shutdown(hosts: LocalHosts, begun_before: bool) -> None:
+    torn = follows(2, 1, 1)[:50]
+    hosts.write("n2", follows(2, 1, 1), torn[:9] if begun_before else b"")
+    hosts.listen()
+    hosts.deployment._injectors.send_all = lambda *_: {}  # type: ignore[method-assign]
+    hosts.deployment.stop_servers(5.0)
+    time.sleep(0.01)  # more than the error of its clock
+    hosts.listen()
+    hosts.injector("n2").clock.exchange(*[time.monotonic_ns()] * 4)
+    hosts.write("n2", torn[9:] if begun_before else torn)
+    assert ("events-missing" in {reason.code for reason in hosts.end().unknown}) == begun_before
+
+
+def test_a_graceful_stop_has_its_usual_time_in_a_fast_run(tmp_path: Path) -> None:
+    hosts = LocalHosts(tmp_path, "onethrone", Plan().with_key("time.speedup", 10.0))
+    hosts.end()
+    hosts.deployment._installed["n1"] = []
+    assert "stop_s" not in hosts.deployment._start_definition("n1")
 
 
 def test_a_line_that_is_written_in_pieces_is_recorded_whole(hosts: LocalHosts) -> None:
