@@ -209,7 +209,7 @@ def speedups(plan: CampaignPlan) -> dict[str, float]:
 
 def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
     """All targets, each together with its faster twins, which follow it."""
-    originals = {target.name: target.twin_of or target.name for target in plan.targets}
+    originals = {target.name: target.original for target in plan.targets}
     same: dict[str, list[str]] = {}
     for name in dict.fromkeys([*(target for _, target, _ in totals.by_target), *originals]):
         same.setdefault(originals.get(name, name), []).append(name)
@@ -220,9 +220,9 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     """What people call each target's system.  Twins have the same name."""
     planned = {
         each.name: system_label(each.system) if each.system.endswith(FILE) else each.system_name
-        for each in plan.targets
+        for each in plan.all_targets
     }
-    bugs = {target.name: target.ensemble.bug for target in plan.targets} | totals.planted
+    bugs = {target.name: target.ensemble.bug for target in plan.all_targets} | totals.planted
     labels = {}
     for same in twins(plan, totals):
         versions = [totals.systems[target] for target in same if target in totals.systems]
@@ -322,7 +322,7 @@ def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
 
 def expecting(plan: CampaignPlan) -> frozenset[str]:
     """The targets that expect a violation."""
-    return frozenset(target.name for target in plan.targets if target.expect == VIOLATION)
+    return frozenset(target.name for target in plan.all_targets if target.expect == VIOLATION)
 
 
 def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCounts]:
@@ -356,7 +356,7 @@ def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
     if runs.unknown:
         harness = f" The harness failed in {runs.harness}." if runs.harness else ""
         return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
-    if should_fail:
+    if should_fail and not runs.suspected.came_back:
         return "It should have failed, and did not."
     return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
 

@@ -169,7 +169,8 @@ class _Campaign:
                 totals.planted.get(target.name, target.ensemble.bug),
                 target.is_fast,
             )
-            for target in self.plan.targets
+            for target in self.plan.all_targets
+            if target in self.plan.targets or totals.of(target=target.name).runs
         }
         for _, target, _ in totals.by_target:
             if target not in self.programs:

@@ -221,7 +221,7 @@ class Controller:
         job = worker.pending.job if worker.pending else None
         if job is None or job.kind != "hosts":
             return 0.0 if worker.kind == "follow" or worker.shared.out_of_time else self._left_s()
-        run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s[job.target] + OVERHEAD_S
+        run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s.get(job.target, 0.0) + OVERHEAD_S
         rest_s = max(0.0, worker.started_at + run_s - time.monotonic())
         return rest_s if self._left_s() - rest_s < run_s else self._left_s()
 

@@ -6,7 +6,7 @@ settings, and counts like any other run.  It takes many times as long, and the s
 run.  The rules:
 
 1.  Of a target's runs with one type of violation, the first is repeated, then the second, fourth, eighth, and so on.
-2.  A target has one confirmation at a time.  If another is due meanwhile, it goes to the next such run.
+2.  These runs have one confirmation at a time.  If another is due meanwhile, it goes to the next such run.
 3.  A type of violation that has come back needs no more.
 
 Example: 5,000 runs show an overlap.  If it never comes back, 13 of them are repeated.  If it does at once, one is.
@@ -65,7 +65,7 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first of the runs, relative to the campaign."""
     repeated: RunsOfJob = 0
     came_back: RunsOfJob = 0
-    """The confirmations that were counted, and those of them that showed the violation again."""
+    """The confirmations that were valid or invalid, and those of them that showed the violation again."""
 
     @classmethod
     def of(cls, verdict: Verdict, folder: str) -> Suspected:
@@ -120,8 +120,8 @@ class Confirmations:
         """Takes in a run, and adds it to `open` if it is to be repeated."""
         keys = {(job.target, code) for code in suspected.codes} - self._confirmed
         self._seen.update(keys)
-        is_busy = any(suspect.job.target == job.target for suspect in self.open.values())
-        if not is_busy and any(self._seen[key] >= 2 ** self._repeated[key] for key in keys):
+        busy = {(each.job.target, code) for each in self.open.values() for code in each.suspected.codes}
+        if any(self._seen[key] >= 2 ** self._repeated[key] for key in keys - busy):
             self._repeated.update(keys)
             self.open[job.id] = Suspect(job, suspected)
 

@@ -53,7 +53,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
     hosts_failed = json_output(folder).get(HOSTS_FAILED) is True
     codes: set[str] = set()
-    if run is None or not (run / "history.jsonl").exists():
+    if run is None or not _has_history(run):
         problem.why = why or "it left no history"
         hosts_failed |= ending == "late"  # before the history begins, a run waits for nothing but its hosts
         outcome.judged("unknown", aborted=ending == "aborted")
@@ -76,6 +76,11 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     outcome.starved = pool.starved(codes)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
+
+
+def _has_history(run: Path) -> bool:
+    """The file is empty until the servers' programs are known."""
+    return (run / "history.jsonl").exists() and (run / "history.jsonl").stat().st_size > 0
 
 
 def _count(

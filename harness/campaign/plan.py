@@ -177,6 +177,11 @@ class Target(msgspec.Struct, frozen=True):
         return (self.speedup or 1) > 1
 
     @property
+    def original(self) -> str:
+        """The name under which its runs at the user's own settings count."""
+        return self.twin_of or (f"{self.name}+own" if self.is_fast else self.name)
+
+    @property
     def system_name(self) -> str:
         """The name of its system; of all of them, in a mixed ensemble."""
         return mixed.name({self.system, *self.systems.values()})
@@ -300,8 +305,16 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def to_toml(self) -> str:
         return toml_document.dumps(self)
 
+    @property
+    def all_targets(self) -> tuple[Target, ...]:
+        """The targets, and the originals that the plan lacks.  Only confirmations count for those (`fast_findings`)."""
+        names = {target.name for target in self.targets}
+        lacking = {target.original: target for target in self.targets if target.original not in names}
+        own = {"speedup": None, "twin_of": None, "limit_s": None}
+        return *self.targets, *(msgspec.structs.replace(fast, name=name, **own) for name, fast in lacking.items())
+
     def target(self, name: str) -> Target:
-        return next(target for target in self.targets if target.name == name)
+        return next(target for target in self.all_targets if target.name == name)
 
     def kinds(self) -> list[str]:
         """Every kind of fault that a run without a planted bug may draw."""

@@ -213,9 +213,7 @@ class CampaignState:
                 self._plan_confirmation(fast, suspected.folder)
 
     def _plan_confirmation(self, fast: Job, folder: str) -> None:
-        """It counts for the original of a fast twin, if the campaign runs that on hosts."""
-        original = self.plan.target(fast.target).twin_of
-        target = next((each.name for each in targets_on(self.plan, fast.worker) if each.name == original), fast.target)
+        target = self.plan.target(fast.target).original
         job = msgspec.structs.replace(fast, target=target, confirms=fast.id, run=folder, repeats="", replaces="")
         self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}", attempt=1))
 

@@ -405,7 +405,8 @@ class Totals:
         self.confirmations.note(job, runs.suspected)
         if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
             fast, result = self.confirmations.settle(job.confirms, runs.codes)
-            self.by_target[fast.backend, fast.target, fast.fault_set].suspected += result
+            if not runs.unknown:
+                self.by_target[fast.backend, fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:

@@ -169,7 +169,7 @@ def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str])
     any_runs = totals.overall.runs
     for target in plan.targets:
         counts = totals.of(target=target.name)
-        if counts.invalid:
+        if counts.invalid or counts.suspected.came_back:
             continue
         runs, bug = counts.completed, totals.planted.get(target.name)
         if bug and runs:

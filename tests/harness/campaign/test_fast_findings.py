@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from onethrone.checker.history import encode
@@ -15,12 +17,12 @@ from onethrone.harness.campaign.fast_findings import Confirmations, Suspected
 from onethrone.harness.campaign.journal import HOSTS, Job
 from onethrone.harness.campaign.plan import Target
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.totals import CanaryStats, read_totals
 from onethrone.harness.campaign.verdict import decide
 from tests.checker.lease_story import handover
 from tests.checker.shared_stories import FAST_LEASE, outage
 from tests.checker.story import Story
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, first_run, judged
+from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, first_run, judged, make_job
 
 PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", on=(HOSTS,), speedup=4, twin_of="plain"), Target(on=(HOSTS,))))
 OVERLAP, CLEAN = handover(stops_at=25), handover()
@@ -83,8 +85,41 @@ def test_ever_fewer_runs_are_repeated_and_none_once_it_came_back(comes_back_at: 
     assert seen == repeated
 
 
-def test_each_target_has_one_repeat_at_a_time() -> None:
+def test_each_target_has_one_repeat_of_a_type_at_a_time() -> None:
     confirmations = Confirmations()
     for number, target in enumerate("aabab"):
         confirmations.note(Job(f"h{number}", "hosts", "lab:3", target), Suspected(1, ("overlap",)))
     assert list(confirmations.open) == ["h0", "h2"]
+
+
+def test_a_type_of_violation_is_repeated_although_another_is_being_repeated() -> None:
+    confirmations = Confirmations()
+    for number, code in enumerate(("overlap", "acted-after-expiry")):
+        confirmations.note(Job(f"h{number}", "hosts", "lab:3", "fast"), Suspected(1, (code,)))
+    assert list(confirmations.open) == ["h0", "h1"]
+
+
+def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> None:
+    judged(state, first_run(state), text(FAST_OVERLAP))
+    assert judged(state, state.waiting.pop().job, "", "failed").word == "unknown"
+    assert not state.waiting
+    assert "It has yet to be repeated" in state.totals.overall.remarks
+
+
+@pytest.mark.parametrize(("twin_of", "expect"), [("left-out", "valid"), (None, "valid"), ("left-out", "violation")])
+def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
+    tmp_path: Path, twin_of: str | None, expect: str
+) -> None:
+    fast = Target("fast", on=(HOSTS,), speedup=4, twin_of=twin_of, expect=expect)
+    folder = counted_campaign(tmp_path / "night", (fast,))
+    plan = replace(PLAN, targets=(fast,))
+    with closing(CampaignState(folder, plan, lambda _: None)) as state:
+        state.append("plan", job=to_builtins(job := replace(make_job(1), target="fast")))
+        state.totals.canary[HOSTS] = CanaryStats(1, 1)
+        judged(state, job, text(FAST_OVERLAP))
+        judged(state, state.waiting.pop().job, text(OVERLAP))
+        verdict = decide(plan, state.totals)
+    assert [failure.rate for failure in verdict.failures] == ["its only run and 0 of 1 fast run"]
+    assert (verdict.valid, verdict.doubts) == (expect == "violation", ())
+    report.write(folder)
+    assert "It came back in 1 of 1 repeat" in (folder / "report.html").read_text()

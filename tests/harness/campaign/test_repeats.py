@@ -47,6 +47,13 @@ def test_an_aborted_run_adds_to_no_sum_unless_it_broke_a_promise(state: Campaign
     assert list(map(bool, figures)) == [counts] * len(figures)
 
 
+def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: CampaignState) -> None:
+    job = first_run(state)
+    (run := state.folder / "runs" / job.id / job.id / "20261201T220000Z").mkdir(parents=True)
+    (run / "history.jsonl").touch()
+    assert judged(state, job, "", "aborted").word == "aborted"
+
+
 @pytest.mark.parametrize(
     ("text", "how", "printed", "repeats"),
     [
