@@ -112,7 +112,7 @@ def test_undo_goes_to_the_hosts_that_acted() -> None:
 @pytest.mark.parametrize(
     ("wrong", "field", "says"),
     [
-        ({"kind": "meteor"}, "kind", "partition"),
+        ({"kind": "meteor"}, "kind", "onethrone list faults"),
         ({"kind": "kill"}, "targets", "previous-leader"),
         ({"kind": "kill", "targets": "boss"}, "targets", "previous-leader"),
         ({"kind": "partition"}, "shape", "majorities-ring"),

@@ -133,8 +133,10 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
 
 @pytest.mark.parametrize(("detect_s", "is_named"), [(0.01, True), (60, False)])
 def test_a_wait_that_is_much_longer_than_an_election_is_named(
-    detect_s: float, is_named: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    detect_s: float, is_named: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("onethrone.harness.runs.nemesis_driver.LONG_WAIT_MIN_S", 0.0)
+
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
 
