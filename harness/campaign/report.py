@@ -83,6 +83,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "resume": shlex.join(["onethrone", "campaign", "--resume", str(resolve(campaign))]),
         "where_to_run": where_to_run(campaign),
         "gaps": untested.by_label(results.gaps),
+        "stays_fast": any(gap.why == untested.TOO_SHORT for gap in results.gaps),
         "unknown_runs": results.totals.overall.unknown - results.totals.overall.harness,
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
     }

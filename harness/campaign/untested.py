@@ -29,6 +29,7 @@ from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.nemesis.faults import KINDS, default_kinds
 
 ALL = "All systems"
+TOO_SHORT = "the campaign is too short for such runs"
 _NO_RUN = "no run was completed"
 
 Subject = Literal["fault", "promise", "size", "fault set", "timeouts", "everything"]
@@ -123,7 +124,7 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
         ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
     )
     if all(row.speedup > 1 for row in rows):
-        yield "timeouts", "your own", "the campaign is too short for such runs" if target.twin_of else "not in the plan"
+        yield "timeouts", "your own", TOO_SHORT if target.twin_of else "not in the plan"
     ran = {size for row in rows for size in totals.sizes.get((backend, row.target), ())}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):

@@ -40,10 +40,13 @@ class FiniteRange(click.FloatRange):
     """A range without `nan`, which is within any range that `click.FloatRange` knows."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        number = super().convert(value, param, ctx)
+        try:
+            number = float(value)
+        except ValueError:
+            number = math.nan
         if not math.isfinite(number):
             self.fail(f"{value} is not a number", param, ctx)
-        return number
+        return super().convert(number, param, ctx)
 
 
 class NamedPath(click.Path):

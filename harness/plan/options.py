@@ -214,6 +214,7 @@ class RunOptions(TypedDict, total=False):
         Flag(
             "Divide the system's timeouts by N, for more elections in the same time. With a run's folder as "
             "--schedule, its faults are stretched to match. Default: the plan's, or 1.",
+            "N",
             key="time.speedup",
         ),
     ]

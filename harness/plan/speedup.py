@@ -47,7 +47,7 @@ def why_no_faster(plan: Plan) -> str:
         return f"{name} is {getattr(settings, name):g}, and cannot be less than {shortest[name]:g}"
     if registry.is_lease(plan.system):
         return "the candidates do not take their lease time from a timeout (docs/leases.md)"
-    return "the system does not say which of its settings are timeouts (docs/campaigns.md)"
+    return "the system does not say which of its settings are timeouts (`[shortest_timeouts]` in a system file)"
 
 
 def problems(plan: Plan) -> Iterator[Problem]:

@@ -28,6 +28,17 @@ def test_the_twin_runs_first_and_gets_four_fifths_of_the_time(capsys: Capture) -
     assert 0.7 < fast_s / (fast_s + own_s) < 0.85  # without the time for labs, of which short runs need more
 
 
+@pytest.mark.parametrize("name", ["run", "campaign"])
+def test_a_speedup_is_a_plain_number(capsys: Capture, name: str) -> None:
+    assert "--speedup N " in command(capsys, name, "--help")[1]
+    code, _, err = command(capsys, name, "--system", "etcd", "--speedup", "10x", "--dry-run")
+    assert (code, "10x is not a number" in err) == (254, True)
+
+
+def test_the_kazoo_example_gets_no_twin_since_a_short_session_hides_its_bug(capsys: Capture) -> None:
+    assert list(forecast(capsys, "--system", Path(__file__).parents[3] / "examples/leases/kazoo.toml")) == ["kazoo"]
+
+
 def test_a_short_campaign_runs_only_the_twin_and_says_so(capsys: Capture) -> None:
     code, out, _ = command(capsys, "campaign", "--system", "zookeeper", "--for", "5m", "--dry-run")
     assert code == 0

@@ -101,6 +101,8 @@ def test_every_output_says_what_was_not_tested_and_why(night: Path, morning: res
 def test_a_night_of_fast_runs_alone_has_not_tested_your_own_timeouts(tmp_path: Path, targets: int, why: str) -> None:
     night = counted_campaign(tmp_path / "n", TWINS[:targets], run_of_twin("pysyncobj-fast"))
     assert str(results.read(night).gaps[0]) == f"your own timeouts: {why}"
+    report.write(night)
+    assert ("start a new, longer campaign" in (night / "report.html").read_text()) == (targets == 1)
 
 
 def test_damage_that_an_earlier_version_did_not_count_is_a_lower_bound(tmp_path: Path) -> None:
