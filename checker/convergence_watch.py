@@ -128,9 +128,13 @@ class ConvergenceWatch:
         ready: list[Op] = []
         later: list[Op] = []
         blocked: set[Process] = set()
+        undeclared: list[object] = []  # a report may have an earlier time than the op that declares its group
         for op in self._held_back:
-            if op.time > now_ns - self._lag_ns:
+            group = op.value.get("group") if isinstance(op.value, dict) else None
+            if op.time > now_ns - self._lag_ns or group in undeclared:
                 blocked.add(op.process)
+            if op.f == "group" and op.process in blocked:
+                undeclared.append(group)
             (later if op.process in blocked else ready).append(op)
         self._held_back = later
         acknowledged, self._acknowledged = self._acknowledged, []

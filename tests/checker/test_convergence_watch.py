@@ -212,3 +212,15 @@ def test_a_recovery_phase_ends_with_a_write_or_past_the_bound(written_s: float, 
     story.phase("majority", at=3.0)
     story.create(2, at=written_s)
     assert ending(story, 3.0) == (outcome, about(ends_s))
+
+
+def test_a_report_waits_for_the_declaration_of_its_group_even_if_that_has_a_later_time() -> None:
+    story, watch = Story(3, groups={}), ConvergenceWatch(DETECT_S, lag_s=0.15)
+    story.drop("state", at=0.15)
+    story.add("controller", "info", "group", {"group": "a", "members": story.hosts}, at=1.0)
+    watch.feed(story.ops)
+    for host, role in (("n3", "LEADING"), ("n1", "FOLLOWING"), ("n2", "FOLLOWING")):
+        fields = {"group": "a", "leader": 3, "epoch": 1, "established": role == "LEADING"}
+        watch.feed([story.state(host, role, "broadcast", at=0.99, **fields)])
+    watch.catch_up(1_145_000_000)
+    assert watch.outcome(2_000_000_000) == CONVERGED
