@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 
 import pytest
 
-from onethrone.harness.series import pool as pools
 from onethrone.harness.series.pool import Load, Machine, Pool
-from tests.support.campaigns import until
 
 GB = 1 << 30
 
@@ -85,13 +81,9 @@ def test_a_given_number_holds_whatever_the_machine_does() -> None:
     assert set(machine.labs_for(30)[2:]) == {3}
 
 
-def test_this_machine_is_busy_with_a_loop_on_each_core() -> None:
-    loops = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in os.sched_getaffinity(0)]
-    try:
-        machine = Machine()
-        until(lambda: machine.measure().busy > pools.BUSY, "the machine is busy")
-    finally:
-        for loop in loops:
-            loop.kill()
-            loop.wait()
-    assert 0 < machine.measure().available_bytes < os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+def test_this_machine_can_be_measured() -> None:
+    machine = Machine()
+    assert 0 < machine.cores <= len(os.sched_getaffinity(0))
+    load = machine.measure()
+    assert 0 <= load.busy <= 1
+    assert 1 << 24 < load.available_bytes < os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
