@@ -83,10 +83,11 @@ class Machine:
         return Load(1 - free / total if total > 0 else 0.0, _available_bytes(), late)
 
     def _read_ticks(self) -> tuple[int, int]:
-        """The free ticks of our cores so far, and all their ticks.  Work at a low priority gives way, so it is free."""
+        """The free ticks of our cores so far, and all their ticks.  Niced work is free, unless ours is niced too."""
         rows = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
         ours = [[int(word) for word in row[1:9]] for row in rows if row and row[0] in self._cpus]
-        return sum(nice + idle + iowait for _, nice, _, idle, iowait, *_ in ours), sum(map(sum, ours))
+        gives_way = os.nice(0) <= 0
+        return sum(nice * gives_way + idle + iowait for _, nice, _, idle, iowait, *_ in ours), sum(map(sum, ours))
 
 
 @cache

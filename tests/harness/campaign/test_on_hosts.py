@@ -102,6 +102,7 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
     process = start_campaign("--resume", campaign, "--for", "1h", log=log)
     try:
         until(lambda: canaries_found(campaign), "the canary, whose run was cut, is found")
+        until(lambda: b'"replaces":"h00002"' in (campaign / "campaign.jsonl").read_bytes(), "the other runs again")
         created = labs_of(children(campaign))
         process.send_signal(signal.SIGINT)
         process.wait(120)
@@ -116,7 +117,7 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
     actual = summary(campaign)
     assert actual["sessions"] == 2
     assert actual["harness_failed"] == 0
-    assert not any(directory.exists() for directory in created)
+    until(lambda: not any(directory.exists() for directory in created), "its labs are gone")
     until(lambda: not children(campaign), "nothing is left")
 
 
