@@ -74,7 +74,7 @@ class BrokenPromise(NamedTuple):
 
 
 class Example(NamedTuple):
-    """The one run of a failure that is told."""
+    """The one run of a failure that its card shows."""
 
     title: str
     """Which run it is."""
@@ -152,16 +152,16 @@ def _details(
     groups = [group for group in failure.groups if group.target in failure.targets]  # follow-ups are of a first run
     promises = _promises(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
     cases = [promise.smallest for promise in promises if promise.smallest]
-    told = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
+    shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
     shrinks = {group.id: group.follow_ups["shrink"] for group in groups if "shrink" in group.follow_ups}
     best = min(shrinks.values(), key=lambda each: (not each["ok"], each.get("status") == "covered"), default={})
-    shrink = shrinks[told.group] if told else best
+    shrink = shrinks[shown.group] if shown else best
     first, worst = kept(campaign, failure.first.folder), kept(campaign, failure.worst.folder)
-    name = campaign / FAILURES / groups[0].id if groups and (told or worst == first) else None
-    of_worst = _read(campaign, worst, read_runs, None if told else name)
-    of_case = _read(campaign, told.case.run, read_runs, name, told.case.promise) if told else _Reading()
+    name = campaign / FAILURES / groups[0].id if groups and (shown or worst == first) else None
+    of_worst = _read(campaign, worst, read_runs, None if shown else name)
+    of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.promise) if shown else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
-    if told and shrink.get("complete") is False and told.rate.backend == HOSTS:
+    if shown and shrink.get("complete") is False and shown.rate.backend == HOSTS:
         resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
         commands.append(NextStep("Go on testing and shrinking", shlex.join(resume)))
     # One run of a schedule that fails only now and then cannot show a fix.
@@ -170,13 +170,13 @@ def _details(
     return FailureDetails(
         failure,
         promises,
-        _of_case(told.case, of_case) if told else _of_worst(failure, worst, of_worst),
+        _of_case(shown.case, of_case) if shown else _of_worst(failure, worst, of_worst),
         first,
         worst if worst != first else "",
         [folder for folder in saved if folder not in ("", first, worst)],
         _describe_replay(groups),
-        _describe_shrink(shrink) if told else _describe_pending(groups, totals) or _describe_shrink(shrink),
-        shrink.get("why", []) if told else [],
+        _describe_shrink(shrink) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
+        shrink.get("why", []) if shown else [],
         of_case.finding or of_worst.finding,  # the smallest case may lack a part of the symptom
         commands,
     )

@@ -47,10 +47,10 @@ class Night(NamedTuple):
     disk_mb: float
 
     def __str__(self) -> str:
-        found = "" if self.found_s is None else f", first failure after {self.found_s:.0f} s"
+        failure = "" if self.found_s is None else f", first failure after {self.found_s:.0f} s"
         return (
             f"{self.leaderships} leaderships in {self.wall_s:.0f} s ({self.an_hour:.0f} an hour); {self.runs} runs, "
-            f"{self.unknown} unknown, {self.invalid} invalid{found}; controller {self.rss_mb:.0f} MB, "
+            f"{self.unknown} unknown, {self.invalid} invalid{failure}; controller {self.rss_mb:.0f} MB, "
             f"disk {self.disk_mb:.0f} MB"
         )
 

@@ -17,7 +17,7 @@ The rules:
 
 1.  The controller alone writes the journal.  A job is with one deputy at a time, and counts when its folder is back.
 2.  One call to a deputy is under way at a time.  If it fails, or takes longer than the lease, the controller gives up
-    that deputy for good, and its jobs are *lost*: they run again under the same id and seed.  Nothing that the deputy
+    that deputy forever, and its jobs are *lost*: they run again under the same id and seed.  Nothing that the deputy
     says later is read.  So no run counts twice, and no message is ever sent twice.
 3.  A deputy that is not called within the lease, or whose worker dies, kills its children and removes its folder.
 4.  A worker takes no run on hosts before it has passed the checks that precede a campaign.  It backs off and is checked

@@ -66,11 +66,11 @@ def ids(campaign: Path, what: str) -> list[str]:
 
 def jobs_on(cluster: Cluster, worker: str, file: str) -> list[str]:
     """The ids of the jobs on a worker that have written this file."""
-    found = []
+    matches = []
     for root in cluster.scratch_folders(worker):
         for folder, _, names in os.walk(root):
-            found += [folder.partition("/runs/")[2].partition("/")[0]] if file in names else []
-    return [name for name in found if name[1:].isdigit()]
+            matches += [folder.partition("/runs/")[2].partition("/")[0]] if file in names else []
+    return [name for name in matches if name[1:].isdigit()]
 
 
 def caught_with_a_job(cluster: Cluster, worker: int, file: str, number: signal.Signals) -> str:
