@@ -37,6 +37,7 @@ from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -441,6 +442,7 @@ class Program:
         pypi: Its project on PyPI, perhaps with extras, as in "patroni[etcd3]".
         upload: The absolute path of a file or a folder on the controller.
         debian: Its Debian package.  The harness never installs it, but names it if a host lacks the program.
+        image: The reference of its image, or the absolute path of an archive of one.
         version: The release to fetch.  Empty for the one that is newest when it is first fetched.
         user: The user that runs it.
     """
@@ -452,11 +454,12 @@ class Program:
     debian: str = ""
     version: str = ""
     user: str = "root"
+    image: str = ""
 
     @property
     def is_fetched(self) -> bool:
         """Whether the harness puts it on the hosts."""
-        return bool(self.conda or self.pypi or self.upload)
+        return bool(self.conda or self.pypi or self.upload or self.image)
 
 
 @dataclass(frozen=True)
@@ -564,6 +567,8 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
+        container: The container in which the server runs, if it does.
+        aliases: More DNS names of its host, such as those of a Compose service.
     """
 
     identity: str
@@ -591,6 +596,8 @@ class ServerSpec:
     poller: ServerSpec | None = None
     shell_commands: Mapping[str, str] = field(default_factory=dict)
     check_log: Sequence[str] = ()
+    container: Container | None = None
+    aliases: Sequence[str] = ()
 
     @property
     def argv(self) -> list[str]:

@@ -1,0 +1,110 @@
+"""A server that runs in a container, as plain values.  The fields have the names and the meanings of Compose's keys.
+
+The model.  A `Container` is an image and what overrides it.  It runs inside a host, and shares that host's network, so
+a fault of the network needs no change.  A `Service` is a container with its names and its place in the order of starts.
+
+    Service(
+        name="etcd1",
+        container=Container(image="quay.io/coreos/etcd:v3.5.21", command=("etcd", "--name=etcd1")),
+        depends_on={"setup": "service_completed_successfully"},
+    )
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Volume:
+    """A file or a folder that is mounted in a container.  It is always a copy, and lasts as long as the run.
+
+    Attributes:
+        target: Its absolute path in the container.
+        source: The absolute path on the controller of what it starts with.  Without one, it starts with what the image
+            has at `target`.
+        name: Volumes with the same name are one folder, even on different hosts.  Empty for one that is not shared.
+        read_only: Whether the container cannot write to it.
+        tmpfs: Whether it is in memory, and empty after each start.
+    """
+
+    target: str
+    source: str = ""
+    name: str = ""
+    read_only: bool = False
+    tmpfs: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class HealthCheck:
+    """A command that runs in a container, and exits with 0 once the container is healthy.
+
+    Attributes:
+        test: The program and its arguments.  Empty to turn off the image's own check.
+        interval_s: Seconds between two checks.
+        timeout_s: Maximum seconds for one check.
+        retries: The number of failures in a row after which the container is unhealthy.
+        start_period_s: Seconds after the start in which a failure does not count.
+    """
+
+    test: Sequence[str]
+    interval_s: float = 30.0
+    timeout_s: float = 30.0
+    retries: int = 3
+    start_period_s: float = 0.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Container:
+    """An image, and how to run it.  What is None or empty comes from the image.
+
+    Attributes:
+        image: A reference as Docker takes it, or the absolute path of an archive.
+        entrypoint: Replaces the image's entrypoint, and drops the image's command.
+        command: Replaces the image's command.
+        environment: Variables to add to the image's.
+        user: A name or a number, perhaps with `:GROUP`.
+        working_dir: An absolute path in the container.
+        hostname: What `hostname` prints in it.  Default: the name of its host.
+        volumes: What is mounted in it.
+        healthcheck: Replaces the image's.
+        ulimits: The soft and the hard limit, by a name such as `nofile`.
+        stop_signal: The signal that asks it to exit, such as `SIGINT`.
+    """
+
+    image: str
+    entrypoint: Sequence[str] | None = None
+    command: Sequence[str] | None = None
+    environment: Mapping[str, str] = field(default_factory=dict)
+    user: str = ""
+    working_dir: str = ""
+    hostname: str = ""
+    volumes: Sequence[Volume] = ()
+    healthcheck: HealthCheck | None = None
+    ulimits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    stop_signal: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Service:
+    """One service of a Compose file.  It gets a host of its own.
+
+    Attributes:
+        name: Its key in the file.  Other services can look it up.
+        container: What it runs.
+        aliases: Its other names: `container_name`, `hostname`, and the aliases of its networks.
+        ports: The container's ports that the file publishes or exposes.  None of them is published in a lab.
+        depends_on: What has to be true of other services before it first starts.
+        restart: Compose's policy: `no`, `always`, `on-failure` or `unless-stopped`.
+    """
+
+    name: str
+    container: Container
+    aliases: Sequence[str] = ()
+    ports: Sequence[int] = ()
+    depends_on: Mapping[str, Condition] = field(default_factory=dict)
+    restart: str = "no"
