@@ -37,7 +37,7 @@ from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.systems.containers import Container
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -321,6 +321,8 @@ class Profile:
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
+        services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
+            than the plan names.  It is in no `Ensemble`, no promise covers it, and no fault hits it.
     """
 
     name: str
@@ -341,6 +343,7 @@ class Profile:
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
+    services: Sequence[ServerSpec] = ()
 
     @property
     def election(self) -> ElectionKind:
@@ -521,6 +524,25 @@ hosts search for them.  `(("became leader", "term"),)` is one line that contains
 
 
 @dataclass(frozen=True, kw_only=True)
+class Startup:
+    """When a server or a service starts.  The fields mean what they do in a Compose file.
+
+    Attributes:
+        name: What `depends_on` calls it.  Default: its host.
+        depends_on: By name, what must be true of other servers and services before its first start.  A restart waits
+            for nothing.
+        healthcheck: A command that runs on its host for as long as it does.  Default: the check of its container.
+        restart: Whether it is started again when it exits by itself: `no`, `always`, `unless-stopped`, `on-failure`, or
+            `on-failure:COUNT`.  Once the cluster has formed, a server's exit still breaks `no-crash`.
+    """
+
+    name: str = ""
+    depends_on: Mapping[str, Condition] = field(default_factory=dict)
+    healthcheck: HealthCheck | None = None
+    restart: str = "no"
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerSpec:
     """How the server on one host runs.  Paths are relative to `Node.directory`, and commands run on that host.
 
@@ -569,6 +591,7 @@ class ServerSpec:
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
         container: The container in which the server runs, if it does.
         aliases: More DNS names of its host, such as those of a Compose service.
+        startup: What it waits for, and what restarts it.
     """
 
     identity: str
@@ -598,6 +621,7 @@ class ServerSpec:
     check_log: Sequence[str] = ()
     container: Container | None = None
     aliases: Sequence[str] = ()
+    startup: Startup = field(default_factory=Startup)
 
     @property
     def argv(self) -> list[str]:
