@@ -60,7 +60,7 @@ WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60
 
 KINDS: dict[str, Kind] = {}
 """Every kind of `nemesis.kinds`, by its name."""
-BACKENDS: dict[str, Backend] = {}
+BACKENDS: dict[str, Backend] = {backends.RESOLVER.name: backends.RESOLVER}
 """The back ends of all kinds, by their names."""
 
 _DRAW_ORDER = (

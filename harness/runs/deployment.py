@@ -35,7 +35,7 @@ from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
 from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs import releases
+from onethrone.harness.runs import names, releases
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
@@ -216,6 +216,11 @@ class Deployment:
 
     # ---- servers -----------------------------------------------------------------------------------------------------
 
+    def set_names(self, deadline_s: float) -> None:
+        """Make the servers' names resolve on all hosts, if they have resolvers.  Raises HostError, UsageError."""
+        if names.has_resolvers(self._cluster):
+            self._request_all(dict.fromkeys(self._servers, names.records(self._cluster, self._servers)), deadline_s)
+
     def prepare_backends(self, deadline_s: float) -> None:
         """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
         for backend in BACKENDS.values():
@@ -298,8 +303,8 @@ class Deployment:
     def _stage_on(self, host: str, release: Release) -> None:
         for path, content in release.system.server(host).read_files().items():
             self._put(host, content, releases.staged_path(self._directory, release, path))
-        if names := release.programs[host].tree_names:
-            release.programs[host].store.link(names, {})
+        if trees := release.programs[host].tree_names:
+            release.programs[host].store.link(trees, {})
 
     def init(self, within_s: float) -> None:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""

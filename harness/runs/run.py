@@ -79,10 +79,11 @@ from onethrone.harness.runs.intake import NoEpochs
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.runs.names import nodes_of
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.interface import Ensemble, Node, System
+from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.log_parsing import IncompleteLog, UnreadableLog, by_hosts
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
@@ -436,8 +437,7 @@ class _Run:
         if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, cluster, directory)
-        nodes = {name: Node(name, sid, cluster.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
-        ensemble = ensemble_of(self.plan, nodes)
+        ensemble = ensemble_of(self.plan, nodes_of(cluster, directory))
         return system_of(self.plan, ensemble), ensemble
 
 
@@ -589,6 +589,7 @@ class Phases:
 
     def start_servers(self) -> None:
         """Returns when the cluster has a leader.  Raises HarnessError."""
+        self.deployment.set_names(self.plan.time.start_s)
         self.deployment.prepare_backends(self.plan.time.start_s)
         self.deployment.start_latency(self.plan.time.start_s)
         self.deployment.start_servers(self.plan.time.start_s)

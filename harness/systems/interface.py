@@ -70,12 +70,24 @@ class Node:
         sid: Its server id in the history, counting from 1.
         address: The address at which its peers reach it.  Empty before hosts exist.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
+        name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
 
     host: str
     sid: int
     address: str = ""
     directory: str = ""
+    name: str = ""
+
+    @property
+    def peer_name(self) -> str:
+        """What peers should write before `:PORT`: the name if there is one, or else `peer_address`."""
+        return self.name or self.peer_address
+
+    @property
+    def listen_address(self) -> str:
+        """What the server should bind.  A host with a name may get another address, so this is then all of them."""
+        return "0.0.0.0" if self.name else self.peer_address
 
     @property
     def peer_address(self) -> str:
@@ -538,7 +550,7 @@ class ServerSpec:
         logs: The files to copy into the run's folder when the run finishes.
         data_dir: The directory in which it stores everything.  Faults of disks and data need this.
         own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
-        hostname: The DNS name by which its peers know it.  Empty if they use `Node.address`.
+        hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
         user: The user that runs it and the commands that poll it, if not root.  `cut-clients` spares that user.
         unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
@@ -568,7 +580,7 @@ class ServerSpec:
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
         container: The container in which the server runs, if it does.
-        aliases: More DNS names of its host, such as those of a Compose service.
+        aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
     """
 
     identity: str

@@ -264,6 +264,39 @@ class NetAction(Action):
         return _raise_problems(problems)
 
 
+class DnsAction(Action):
+    """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.resolver`).
+
+    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  The request `names` starts no fault.
+    It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps the records that it does not mention.
+    """
+
+    do = "dns"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"names": self._set_records}
+
+    def _set_records(self, request: dict[str, Any]) -> Operation:
+        self.host.names.claim()
+        self.host.update_watchdog()
+        return (yield from self.host.names.set_records(request))
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        fault_id, names = request["fault"], self.host.names
+        names.claim()
+        self.held[fault_id] = request
+        self.host.undo_commands.setdefault(fault_id, []).append(["rm", "-f", *names.files_of(fault_id)])
+        self.host.update_watchdog()
+        return (yield from names.begin(fault_id, request))
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        if fault_id not in self.held:
+            return {}
+        verified = yield from self.host.names.undo(fault_id)
+        self.held.pop(fault_id, None)
+        return verified
+
+
 class ClockAction(Action):
     """The server's clock jumps, drifts, strobes or freezes: `change`, and `offset_ms`, `rate` or `period_ms`."""
 

@@ -13,6 +13,7 @@ from onethrone.nemesis.injector import net, packet_queues
 from onethrone.nemesis.injector.attached import AttachedServer
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.mapped_disk import MappedDisk
+from onethrone.nemesis.injector.names import Names
 from onethrone.nemesis.injector.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.state_files import StateFileWatcher
 from onethrone.nemesis.injector.triggers import Later, Triggers
@@ -43,6 +44,7 @@ class Host:
         self.data_copies = os.path.join(folder, "data-copies")
         """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
         self.clock = ShiftedClock()
+        self.names = Names()
         self.triggers = Triggers(later)
         self.state_files = StateFileWatcher()
         self.servers: dict[str, ServerProcess] = {}
@@ -88,6 +90,7 @@ class Host:
                 except OSError:
                     continue
         shutil.rmtree(self.data_copies, ignore_errors=True)
+        self.names.end()
         if self.volume is not None:
             unmount(self.volume.path)
         if self.disk is not None:
@@ -123,6 +126,7 @@ class Host:
                 "commands": [command for commands in self.undo_commands.values() for command in commands],
                 "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]
-                + [clock.path for clock in fake_clocks],
+                + [clock.path for clock in fake_clocks]
+                + self.names.files,
             }
         )

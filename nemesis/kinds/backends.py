@@ -76,6 +76,12 @@ DELAY_LINE = _network(
 )
 FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, network=True)
 
+RESOLVER = Backend(
+    "resolver",
+    test="test -d /run/onethrone-dns && getent hosts n1.lab.test || { echo 'it is not a host of a lab' >&2; exit 1; }",
+    remedy="Use the hosts of a lab (--hosts lab:5).",
+)
+
 FAKETIME = Backend(
     "faketime", remedy="Install libfaketime on the host (Debian: apt-get install faketime).", common=True, at_start=True
 )

@@ -75,7 +75,8 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Pat
     keys.mkdir(mode=0o700)
     public = _generate_keys({name: keys / name for name in ("id_ed25519", *hosts)})
     (path / "known_hosts").write_text("".join(f"{name},{address} {public[name]}\n" for name, address in hosts.items()))
-    own_lines = "".join(f"{address} {name}\n" for name, address in hosts.items())
+    has_resolver = scheme == "lab" and lab_host.can_resolve()
+    own_lines = "" if has_resolver else "".join(f"{address} {name}\n" for name, address in hosts.items())
     for name in hosts:
         host_dir = path / "hosts" / name
         for part in ("ssh", "etc", "state"):

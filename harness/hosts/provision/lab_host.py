@@ -3,6 +3,9 @@
 A host sees this machine's file system read-only, except for its own /tmp, /var/tmp, /run, /root, /home, /var/log,
 /var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users.  It also sees the
 controller's cache of programs, so that nothing has to be uploaded.
+
+Its process 1 adopts orphans, and is its resolver (`nemesis.injector.resolver`).  The hosts' names are not in
+/etc/hosts, so that they can follow a new address.
 """
 
 from __future__ import annotations
@@ -10,8 +13,10 @@ from __future__ import annotations
 import os
 import signal
 import socket
+from pathlib import Path
 
 from onethrone.harness.hosts.provision import linux
+from onethrone.nemesis.injector import resolver
 
 OWN_DIRECTORIES = {
     "tmp": "/tmp",
@@ -27,6 +32,8 @@ OWN_DIRECTORIES = {
 OWN_FILES = ("passwd", "shadow", "group", "hosts", "hostname")
 """Files of /etc that each host has of its own, below `<lab>/hosts/<host>/etc`."""
 
+RESOLV_CONF = "/etc/resolv.conf"
+
 PROGRAMS = "programs"
 """A link below `<lab>/hosts/<host>` to the controller's cache of programs, if it can have one."""
 
@@ -40,7 +47,8 @@ def prepare(directory: str, image: str) -> None:
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
     """Make host `n<number>`: returns in the process that made it; the host's own first process never returns."""
-    name = f"n{number}"
+    name, hosts = f"n{number}", os.listdir(os.path.join(directory, "hosts"))
+    addresses = {host: f"{network}.{host.removeprefix('n')}" for host in hosts}
     linux.unshare(linux.CLONE_NEWNET, "network")
     linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC, "mount")
     linux.ip(
@@ -58,6 +66,8 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     try:
         socket.sethostname(name)
         _mount_host(os.path.join(directory, "hosts", name))
+        _mount_resolver()
+        dns = resolver.Resolver(resolver.listen(), addresses)
         report.send(f"ready {name}".encode())
     except BaseException as error:  # noqa: BLE001 - a process of its own: it reports its failure, and exits
         report.send(f"failed {name}: {error}".encode())
@@ -65,8 +75,27 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     report.close()
     # An ignored SIGCHLD lets the kernel reap the orphans that process 1 inherits.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    while True:
-        signal.pause()
+    dns.serve()
+
+
+def _mount_resolver() -> None:
+    """Make the resolver's folder, and let /etc/resolv.conf name it."""
+    os.mkdir(resolver.FOLDER)
+    linux.mount("tmpfs", resolver.FOLDER, "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, "mode=755,size=4m")
+    own, target = Path("/run/resolv.conf"), Path(RESOLV_CONF).resolve()
+    own.write_text(f"nameserver {resolver.ADDRESS}\n")
+    own.chmod(0o644)
+    if target.is_relative_to("/run"):  # as with systemd-resolved; the host's own /run lacks the file
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.touch()
+    if target.exists():
+        linux.mount(str(own), str(target), None, linux.MS_BIND)
+
+
+def can_resolve() -> bool:
+    """Whether the programs of a host would ask its resolver.  They need a file that says so, and /etc is read-only."""
+    target = Path(RESOLV_CONF).resolve()
+    return target.exists() or target.is_relative_to("/run")
 
 
 def _rebuild_var_lib() -> None:

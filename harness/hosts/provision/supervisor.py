@@ -6,7 +6,7 @@ namespace where the caller is not root, and needs the standard library only.
     supervisor   outside of the lab's pid namespace; the only process that knows the hosts' pids on this machine
       sweeper      a shell in a session of its own, which waits for the supervisor's death
       init         pid 1 of the lab's pid namespace; owns the network namespace with the bridge
-        n1           pid 1 of host n1: own net, mount, uts, ipc and pid namespaces; does nothing but adopt orphans
+        n1           pid 1 of host n1: own net, mount, uts, ipc and pid namespaces; adopts orphans, and resolves names
         n2 ...
 
 Why nothing is left behind, however a lab ends:

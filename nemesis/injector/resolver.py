@@ -1,0 +1,243 @@
+"""The DNS resolver of a lab's host.  It runs in the host's process 1, listens on loopback, and never forwards.
+
+The model.  A name leads to hosts, and a host has one address.  The lab gives each host two names, `n1` and
+`n1.lab.test`.  A run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
+
+    records     {"names": {"etcd1": ["n1"], "etcd": ["n1", "n2"]}, "addresses": {"n2": "10.42.0.102"}}
+    f3.fault    {"hosts": ["n2"], "answer": "stale", "addresses": {"n2": "10.42.0.2"}}
+    f3.met      {"n2.lab.test": 4}      how often the fault has met each name; the resolver writes this one
+
+The rules:
+
+1.  A fault hits every name of its hosts, except for a bare host name such as `n1` that no run has claimed.  Programs
+    look up the name of their own host, which is in /etc/hosts elsewhere.  No fault hits a reverse lookup.
+2.  A name of several hosts is hit only if all of them are.  A stale answer is the exception: it replaces one address.
+3.  When faults overlap, their delays add up, and the answer is the first of `ANSWERS` that any of them gives.
+4.  A slow answer that still waits when its fault ends is sent at once.
+5.  Only lookups of IPv4 addresses are counted, and not those from `PROBE_ADDRESS`.
+
+The wire format is that of RFC 1035, over UDP only.  An answer has as many records as fit in 512 bytes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import struct
+import time
+import traceback
+from collections.abc import Mapping
+from typing import Any, NamedTuple, NoReturn
+
+ADDRESS, PORT = "127.0.0.11", 53
+"""The address is that of Docker's resolver, which some images have in their configuration."""
+PROBE_ADDRESS = "127.0.0.12"
+FOLDER = "/run/onethrone-dns"
+DOMAIN = "lab.test"
+RECORDS, FAULT, MET = "records", ".fault", ".met"
+
+ANSWERS = ("timeout", "servfail", "nxdomain", "stale", "slow")
+A, PTR = 1, 12
+NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
+PACKET_MAX_BYTES = 512
+WAITING_MAX = 1000
+"""Maximum number of slow answers that wait.  Further queries get none."""
+RECHECK_S = 0.02
+"""Seconds between two checks of whether a slow answer is due."""
+
+_HEADER = struct.Struct("!6H")
+_RECORD = struct.Struct("!HHHIH")
+_RESPONSE, _OPCODE, _AUTHORITATIVE, _RECURSION_DESIRED, _RECURSION_AVAILABLE = 0x8000, 0x7800, 0x400, 0x100, 0x80
+_QUESTION_NAME = 0xC000 | _HEADER.size
+"""A pointer to the name in the question (RFC 1035, 4.1.4)."""
+_REVERSE = ".in-addr.arpa"
+
+
+def name_of(host: str) -> str:
+    """The full name of a host."""
+    return "%s.%s" % (host, DOMAIN)
+
+
+# ---- packets ---------------------------------------------------------------------------------------------------------
+
+
+class Query(NamedTuple):
+    """A question.  `name` is in lower case, and `question` is the section as it came."""
+
+    id: int
+    flags: int
+    name: str
+    type: int
+    question: bytes
+
+
+def parse_query(packet: bytes) -> Query | None:
+    """None for anything but a query with one question."""
+    try:
+        number, flags, questions = _HEADER.unpack_from(packet)[:3]
+        labels, at = [], _HEADER.size
+        while 0 < packet[at] < 64:
+            labels.append(packet[at + 1 : at + 1 + packet[at]].lower().decode("latin-1"))
+            at += 1 + packet[at]
+        end, record_type, _ = struct.unpack_from("!BHH", packet, at)
+    except (IndexError, struct.error):
+        return None
+    if flags & (_RESPONSE | _OPCODE) or questions != 1 or end != 0 or at > _HEADER.size + 255:
+        return None
+    return Query(number, flags, ".".join(labels), record_type, packet[_HEADER.size : at + 5])
+
+
+def pack_query(number: int, name: str) -> bytes:
+    """A query for the IPv4 addresses of a name."""
+    return _HEADER.pack(number, _RECURSION_DESIRED, 1, 0, 0, 0) + _pack_name(name) + struct.pack("!HH", A, 1)
+
+
+def pack_reply(query: Query, code: int, values: list[bytes]) -> bytes:
+    """No record may be cached: a resolver's cache is not what a run tests."""
+    records = [_RECORD.pack(_QUESTION_NAME, query.type, 1, 0, len(value)) + value for value in values]
+    while _HEADER.size + len(query.question) + sum(map(len, records)) > PACKET_MAX_BYTES:
+        records.pop()
+    flags = _RESPONSE | _AUTHORITATIVE | _RECURSION_AVAILABLE | query.flags & _RECURSION_DESIRED | code
+    return _HEADER.pack(query.id, flags, 1, len(records), 0, 0) + query.question + b"".join(records)
+
+
+def parse_reply(packet: bytes) -> tuple[int, int, list[str]]:
+    """The id, the code and the addresses in this resolver's reply to `pack_query`."""
+    number, flags, _, count = _HEADER.unpack_from(packet)[:4]
+    ends = [len(packet) - index * (_RECORD.size + 4) for index in reversed(range(count))]
+    return number, flags & 0xF, [socket.inet_ntoa(packet[end - 4 : end]) for end in ends]
+
+
+def _pack_name(name: str) -> bytes:
+    return b"".join(bytes([len(label)]) + label for label in name.encode("ascii").split(b".")) + b"\0"
+
+
+# ---- files -----------------------------------------------------------------------------------------------------------
+
+
+def read(path: str) -> dict[str, Any]:
+    """The content of a file of the resolver; empty if there is none."""
+    try:
+        with open(path, encoding="ascii") as file:
+            return dict(json.load(file))
+    except (OSError, ValueError, TypeError):
+        return {}
+
+
+def write(path: str, content: Mapping[str, Any]) -> None:
+    """Replace a file of the resolver atomically.  Raises OSError."""
+    with open(path + ".new", "w", encoding="ascii") as file:
+        json.dump(content, file)
+    os.replace(path + ".new", path)
+
+
+# ---- answers ---------------------------------------------------------------------------------------------------------
+
+
+class Zone:
+    """The names, addresses and faults at one instant.  `addresses` are the lab's own, by host."""
+
+    def __init__(self, folder: str, addresses: Mapping[str, str]) -> None:
+        records = read(os.path.join(folder, RECORDS))
+        self.addresses: dict[str, str] = {**addresses, **records.get("addresses", {})}
+        self.names: dict[str, list[str]] = {name_of(host): [host] for host in self.addresses}
+        self.names.update(records.get("names", {}))
+        paths = [os.path.join(folder, name) for name in sorted(os.listdir(folder)) if name.endswith(FAULT)]
+        self.faults = {path[: -len(FAULT)]: fault for path, fault in zip(paths, map(read, paths)) if fault}
+        """By the path of their files, without the suffix."""
+
+    def faults_of(self, name: str) -> dict[str, dict[str, Any]]:
+        """The faults that hit a name."""
+        hosts = self.names.get(name)
+        return {
+            path: fault
+            for path, fault in self.faults.items()
+            if hosts and (any if fault["answer"] == "stale" else all)(host in fault["hosts"] for host in hosts)
+        }
+
+    def delay_s(self, name: str) -> float:
+        """How long the answer to a query for the name is held back."""
+        return float(sum(fault.get("delay_s", 0) for fault in self.faults_of(name).values()))
+
+    def lookup(self, name: str) -> tuple[int, list[str]] | None:
+        """The code and the addresses that a name gets; None for silence."""
+        faults = self.faults_of(name).values()
+        answers = {fault["answer"] for fault in faults}
+        hosts = self.names.get(name, [name] if name in self.addresses else [])
+        if "timeout" in answers:
+            return None
+        if "servfail" in answers:
+            return SERVFAIL, []
+        if "nxdomain" in answers or not hosts:
+            return NXDOMAIN, []
+        stale = {host: address for fault in faults for host, address in fault.get("addresses", {}).items()}
+        return NOERROR, list(dict.fromkeys(stale.get(host, self.addresses[host]) for host in hosts))
+
+    def reply(self, query: Query) -> bytes | None:
+        """The packet that answers a query; None for silence."""
+        if query.name.endswith(_REVERSE):
+            address = ".".join(reversed(query.name[: -len(_REVERSE)].split(".")))
+            names = [_pack_name(name_of(host)) for host, own in self.addresses.items() if own == address]
+            return pack_reply(query, NOERROR if names else NXDOMAIN, names[:1] if query.type == PTR else [])
+        result = self.lookup(query.name)
+        if result is None:
+            return None
+        return pack_reply(query, result[0], list(map(socket.inet_aton, result[1])) if query.type == A else [])
+
+
+def listen(port: int = PORT) -> socket.socket:
+    """The resolver's socket.  A DNS server under test may still bind all addresses, if it sets either option."""
+    sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
+        sock.setsockopt(socket.SOL_SOCKET, option, 1)
+    sock.bind((ADDRESS, port))
+    return sock
+
+
+class Resolver:
+    """Answers the queries that come to a socket."""
+
+    def __init__(self, sock: socket.socket, addresses: Mapping[str, str], folder: str = FOLDER) -> None:
+        self._socket, self._addresses, self._folder = sock, addresses, folder
+        self._waiting: list[tuple[float, Query, Any]] = []
+        """Each query that has no answer yet, with the time at which it came and its sender."""
+
+    def serve(self) -> NoReturn:
+        """Never ends, since its host would end with it."""
+        while True:
+            try:
+                self.step()
+            except Exception:  # noqa: BLE001 - such as a file of a wrong shape
+                with contextlib.suppress(OSError), open(os.path.join(self._folder, "error"), "w") as file:
+                    traceback.print_exc(file=file)
+                time.sleep(RECHECK_S)
+
+    def step(self) -> None:
+        """Wait for one query, and send the answers that are due."""
+        self._socket.settimeout(RECHECK_S if self._waiting else None)
+        try:
+            packet, sender = self._socket.recvfrom(PACKET_MAX_BYTES)
+        except socket.timeout:
+            packet, sender = b"", None
+        waiting, self._waiting = self._waiting, []
+        zone, query, now = Zone(self._folder, self._addresses), parse_query(packet), time.monotonic()
+        if query is not None:
+            waiting.append((now, query, sender))
+            if query.type == A and sender[0] != PROBE_ADDRESS:
+                _count(zone, query.name)
+        delays_s = {name: zone.delay_s(name) for name in {query.name for _, query, _ in waiting}}
+        for came, query, sender in waiting:
+            if now < came + delays_s[query.name]:
+                self._waiting.append((came, query, sender))
+            elif (reply := zone.reply(query)) is not None:
+                with contextlib.suppress(OSError):  # the sender's address may be gone
+                    self._socket.sendto(reply, sender)
+        del self._waiting[WAITING_MAX:]
+
+
+def _count(zone: Zone, name: str) -> None:
+    for path in zone.faults_of(name):
+        met = read(path + MET)
+        write(path + MET, {**met, name: met.get(name, 0) + 1})
