@@ -14,6 +14,11 @@ effect                          while it may be active                  while it
                                 had stored (`checker.forgetting`)
 `{"drops": {"n1": ["n2"]}}`     n1 may not receive from n2              n1 does not receive from n2
 `{"degraded": {"n1": ["n2"]}}`  n1 may have a lossy link from n2
+`{"names": {"n1": ["n2"]}}`     n1 may get no answer or a wrong one
+                                for the name of n2: that link is
+                                `degraded` (`checker.wrong_names`)
+`{"names": {"n1": ["n1"]}}`     the same for its own `name`, so n1 is
+                                unhealthy
 any other                       no majority has to have a leader
 ==============================  ======================================  ================================================
 
@@ -37,8 +42,8 @@ import operator
 from collections.abc import Iterable
 from typing import Any
 
-ON_HOSTS = ("down", "paused", "clock", "disk", "data", "cpu")
-SLOWING = ("clock", "disk", "cpu")
+ON_HOSTS = ("down", "paused", "clock", "disk", "data", "cpu", "name")
+SLOWING = ("clock", "disk", "cpu", "name")
 """The effects on a host under which its server goes on, but may be late."""
 ON_LINKS = ("drops", "degraded")
 
@@ -47,7 +52,7 @@ MEMO_MAX = 1000
 
 Effect = tuple[str, ...]
 """One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("data", host),
-("cpu", host), ("drops", receiver, sender), ("degraded", receiver, sender), or ("unknown", name).
+("cpu", host), ("name", host), ("drops", receiver, sender), ("degraded", receiver, sender), or ("unknown", name).
 """
 
 
@@ -71,8 +76,8 @@ class Effects:
         """The set of all hosts."""
         self.links = ((1 << len(ON_LINKS) * n * n) - 1) << self.first[ON_LINKS[0]]
         """All effects on links."""
-        self.counted = self.links | self.downs << self.first["disk"]
-        """The effects of which a host can tell that they met nothing: no packet, or no sync."""
+        self.counted = self.links | self.downs << self.first["disk"] | self.downs << self.first["name"]
+        """The effects of which a host can tell that they met nothing: no packet, sync or lookup."""
         self.unknown_from = len(ON_HOSTS) * n + len(ON_LINKS) * n * n
         self._unknown: list[str] = []
         """Names of the effects that are not listed above, in the order of their bits."""
@@ -103,17 +108,24 @@ class Effects:
                     if not isinstance(targets, list):
                         raise InvalidEffect(f"{kind!r} takes a list of hosts")
                     bits |= self._bits(targets) << self.first[kind]
-                elif kind in ON_LINKS:
-                    if not isinstance(targets, dict) or not {list, dict}.issuperset(map(type, targets.values())):
-                        raise InvalidEffect(f"{kind!r} takes an object of host -> list of hosts")
-                    for host, others in targets.items():
-                        row = self._bits(others)
-                        if host not in self.position:
-                            raise InvalidEffect(f"{host!r} is not a host of the run's ensemble")
-                        position = self.position[host]
-                        bits |= (row & ~(1 << position)) << self.first[kind] + position * len(self.hosts)
+                elif kind in ON_LINKS or kind == "names":
+                    bits |= self._parse_links(kind, targets)
                 else:
                     bits |= self.unknown(kind)
+        return bits
+
+    def _parse_links(self, kind: str, targets: Any) -> int:
+        if not isinstance(targets, dict) or not {list, dict}.issuperset(map(type, targets.values())):
+            raise InvalidEffect(f"{kind!r} takes an object of host -> list of hosts")
+        bits, first = 0, self.first["degraded" if kind == "names" else kind]
+        for host, others in targets.items():
+            row = self._bits(others)
+            if host not in self.position:
+                raise InvalidEffect(f"{host!r} is not a host of the run's ensemble")
+            position = self.position[host]
+            bits |= (row & ~(1 << position)) << first + position * len(self.hosts)
+            if kind == "names":
+                bits |= (row & 1 << position) << self.first["name"]
         return bits
 
     def _bits(self, hosts: Iterable[Any]) -> int:
@@ -157,6 +169,10 @@ class Effects:
     def stalled(self, effects: int) -> int:
         """Returns the set of hosts that these effects pause, for all or for a share of the time."""
         return (effects >> self.first["paused"] | effects >> self.first["cpu"]) & self.downs
+
+    def may_exit(self, effects: int) -> int:
+        """Returns the set of hosts on which these effects may make a server exit: a bad disk, or its own name."""
+        return (effects >> self.first["disk"] | effects >> self.first["name"]) & self.downs
 
     def slowed(self, effects: int) -> int:
         """Returns the set of hosts on which one of these effects is `SLOWING`."""

@@ -377,7 +377,7 @@ def _needs_epochs(run: RunOp) -> bool:
 
 
 def _met_nothing(evidence: Any) -> bool:
-    return isinstance(evidence, dict) and 0 in (evidence.get("packets"), evidence.get("syncs"))
+    return isinstance(evidence, dict) and 0 in (evidence.get("packets"), evidence.get("syncs"), evidence.get("lookups"))
 
 
 def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:

@@ -91,6 +91,20 @@ class Bounds(msgspec.Struct):
     """The shortest silence that can trip the system's failure detector."""
 
 
+class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.wrong_names`).
+
+    The defaults are the longest of the common runtimes, so a system that states nothing is not accused of them.
+    """
+
+    timeout_s: Bound = 10.0
+    """How long a lookup waits for a silent resolver.  glibc and Go try twice, for 5 s each (resolv.conf(5))."""
+    cache_s: Bound = 30.0
+    """How long an address is remembered.  The default is the JVM's `networkaddress.cache.ttl`."""
+    negative_cache_s: Bound = 10.0
+    """How long a failed lookup is remembered.  The default is the JVM's `networkaddress.cache.negative.ttl`."""
+
+
 class FastBounds(msgspec.Struct, frozen=True):
     """The bounds that follow from the divided timeouts of a fast run, in seconds.  They convict nobody."""
 
@@ -175,6 +189,7 @@ class RunOp(msgspec.Struct, dict=True):
     system: str = ""
     quorum: QuorumRule = msgspec.field(default_factory=lambda: QuorumRule("majority"))
     bounds: Bounds = msgspec.field(default_factory=Bounds)
+    lookup_times: LookupTimes = LookupTimes()
     speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1
     """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
     fast_bounds: FastBounds | None = None
@@ -549,6 +564,20 @@ class Size(msgspec.Struct, frozen=True, gc=False):
     """The share by which a clock runs fast or slow."""
 
 
+class Lookups(msgspec.Struct, frozen=True):
+    """What the lookups get that a fault with the effect `names` meets."""
+
+    answer: Literal["nxdomain", "servfail", "timeout", "slow", "stale"]
+    names: dict[str, str] = {}
+    """Each wrong name, and the host that it belongs to."""
+    delay_s: Bound | None = None
+    """By how much a slow answer is late."""
+    addresses: dict[str, str] = {}
+    """By name, the address that a stale answer gives."""
+    owners: dict[str, str | None] = {}
+    """By name, the host that has that address now, if any."""
+
+
 class FaultOp(msgspec.Struct, gc=False):
     """The value of a nemesis op: a fault is armed, starts, changes or stops (docs/history.md, "Nemesis ops")."""
 
@@ -565,6 +594,9 @@ class FaultOp(msgspec.Struct, gc=False):
     forgets: bool | None = None
     corrupts: bool | None = None
     cuts_clients: bool | None = None
+    lookups: Lookups | None = None
+    moved: list[str] = []
+    """The hosts that get another address.  Others may remember the old one, even if the name follows at once."""
     evidence: dict[str, Any] | None = None
     effects_after: int = msgspec.field(default=0, name="*after")
     """The fault's effects after this step, as a set of the run's `effects`."""
@@ -573,7 +605,9 @@ class FaultOp(msgspec.Struct, gc=False):
     has_evidence: bool = msgspec.field(default=False, name="*shown")
     """Whether the op had evidence.  Parsing drops `effects` and `evidence` themselves."""
     met_nothing: bool = msgspec.field(default=False, name="*idle")
-    """Whether every host has counted 0 packets at the fault's stop."""
+    """Whether every host has counted 0 packets, syncs or lookups at the fault's stop."""
+    asks: dict[str, list[str]] | None = msgspec.field(default=None, name="*asks")
+    """Its effect `names`: by host, the hosts whose names are wrong for it."""
 
 
 class Stream(msgspec.Struct):

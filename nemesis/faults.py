@@ -16,6 +16,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
     {"cpu": [hosts]}            it runs for only a share of its time
     {"disk": [hosts]}           its disk takes no writes, or is slow
     {"data": [hosts]}           it may lose what it had stored
+    {"names": {a: [b]}}         a gets no answer, a late one or a wrong one when it looks up b, which may be itself
 
 The rules:
 

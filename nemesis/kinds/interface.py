@@ -49,7 +49,7 @@ CONVERGED = "converged"
 
 Effects = list[dict[str, Any]]
 
-EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu")
+EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu", "names")
 """The effects that the checkers know (`nemesis.faults` says what each means)."""
 LINK_EFFECTS = ("drops", "degraded")
 STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock", "cpu": "poor"}
