@@ -21,6 +21,7 @@ Each promise declares what its violations rest on (`Promise.rests_on`).
     events of its server are missing.  For liveness, events of any voter count.  Missing lines and late ops may belong
     to any server.
 *   A liveness violation is withdrawn when a voter was impaired, for example by a missing route between hosts.
+    So is it, and a crash, when a service has exited by itself (`checker.services`).
 *   A violation that takes two reports to be of one leadership is withdrawn when events of its host are missing, since
     one of those may have ended it.
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
@@ -151,7 +152,7 @@ def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, l
         late: The ops that could not be sorted, as index -> process.
     """
     liveness = catalog.is_liveness(result.name)
-    gaps = {**facts.impaired, **facts.gaps} if liveness else facts.gaps
+    gaps = facts.liveness_gaps if liveness else facts.gaps
     unordered = set(late.values())
     standing, reasons = [], []
     for violation in result.violations:

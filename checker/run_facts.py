@@ -31,6 +31,8 @@ class RunFacts:
         """After the last op, a reason for each host whose events may be incomplete."""
         self.impaired: dict[str, Reason] = {}
         """After the last op, a reason for each host whose server the environment kept from taking part."""
+        self.blameless: dict[str, Reason] = {}
+        """After the last op, a reason for each host whose outage or crash a service may have caused."""
         self._spans: list[tuple[int, int]] = []
         self._lasting_since: dict[str, int] = {}
         """The finished `fault_spans`, and by fault the start of the others."""
@@ -43,6 +45,11 @@ class RunFacts:
     def fault_spans(self) -> list[tuple[int, int]]:
         """From when to when each verified fault lasted, in ns (`checker.exposure`)."""
         return [*self._spans, *((since, FOREVER) for since in self._lasting_since.values())]
+
+    @property
+    def liveness_gaps(self) -> dict[str, Reason]:
+        """By host, why it cannot be accused of missing a bound."""
+        return {**self.blameless, **self.impaired, **self.gaps}
 
     def after_lost_sync(self, time: int, index: int) -> bool:
         """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""

@@ -488,6 +488,8 @@ class Stopped(msgspec.Struct):
     """The end of its output.  First comes the line most likely to say why: that of a panic, or else the very last."""
     permitted_by: list[str] = []
     """The kinds of fault during which the system declares this exit to be its design."""
+    restarts: bool = False
+    """Whether its restart policy starts it again.  That explains nothing."""
 
     @property
     def signal_number(self) -> int | None:
@@ -617,6 +619,17 @@ class Stream(msgspec.Struct):
     received: Count | None = None
 
 
+class ServiceEnd(msgspec.Struct, omit_defaults=True):
+    """An entry of `End.services`."""
+
+    host: str = ""
+    exits: int = 0
+    """How often it exited by itself after the set-up."""
+    restarted: bool = False
+    last_line: str = ""
+    """Of the last of those exits: whether it was started again, and the line that is most likely to say why."""
+
+
 class End(msgspec.Struct):
     """The value of `end`, the last op: whether the run completed, and how many events came from each host."""
 
@@ -627,6 +640,12 @@ class End(msgspec.Struct):
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
     latency: dict[str, Any] = {}
     """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
+    services: dict[str, ServiceEnd] = {}
+    """By name, what ran beside the servers (`checker.services`)."""
+    setup_s: Bound = 0
+    """How long servers ran before the time at which the history has their first reports."""
+    setup_exits: dict[str, int] = {}
+    """Host -> how often its server exited before it first joined, and was restarted.  The history leaves those out."""
 
 
 SORTED_TYPES: tuple[type, ...] = (

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, custom, fast_runs, gray_faults, group_results, inconclusive, summary
+from onethrone.checker import catalog, custom, fast_runs, gray_faults, group_results, inconclusive, services, summary
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
@@ -259,6 +259,7 @@ def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[
     facts.gaps, reasons = inconclusive.missing_events(
         run, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
     )
+    facts.blameless = dict.fromkeys(run.ensemble, failure) if (failure := services.failure(facts.end)) else {}
     facts.impaired = inconclusive.impaired_hosts(run, facts.end)
     return [*([] if run.faults_known else [inconclusive.FAULTS_UNKNOWN]), *reasons, *facts.impaired.values()]
 
@@ -412,6 +413,7 @@ def build_verdict(
     fast_misses = _fast_misses(history, run, results)
     speed_text = fast_runs.describe(run.speedup, results.values(), fast_misses)
     sentences = summary.append_sentences(sentences, speed_text, damage_text, dispatcher.reported_errors.summary())
+    sentences = summary.append_sentences(sentences, services.describe(facts.end))
     notes = summary.notes(history, cluster, dispatcher.unknown_f)
     return Verdict(
         valid,

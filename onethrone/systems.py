@@ -23,6 +23,7 @@ Example:
 from onethrone.checker.schema import KnownLimit
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
+from onethrone.harness.systems.containers import HealthCheck
 from onethrone.harness.systems.interface import (
     CandidateTraits,
     ClientSpec,
@@ -40,6 +41,7 @@ from onethrone.harness.systems.interface import (
     PromiseClaim,
     ServerPort,
     ServerSpec,
+    Startup,
     StateFiles,
     System,
     SystemSettings,
@@ -74,6 +76,7 @@ from onethrone.harness.systems.reports import (
     StoredState,
     UnreadableLine,
 )
+from onethrone.harness.systems.services import service
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
     ClientError,
@@ -104,6 +107,7 @@ __all__ = [
     "Features",
     "GrantedEpoch",
     "GroupCreated",
+    "HealthCheck",
     "Heartbeat",
     "HostTime",
     "Inspection",
@@ -131,6 +135,7 @@ __all__ = [
     "ServerReport",
     "ServerSpec",
     "SocketLike",
+    "Startup",
     "StateFiles",
     "StateReport",
     "StoredState",
@@ -149,6 +154,7 @@ __all__ = [
     "list_releases",
     "releases_of",
     "run_length_s",
+    "service",
     "unix_ns",
     "without_numbers",
 ]

@@ -31,7 +31,7 @@ class Findings:
         self._record = record
         self._facts = facts
         self._is_liveness = promise.category == "liveness"
-        self._gaps = {**facts.impaired, **facts.gaps} if self._is_liveness else facts.gaps
+        self._gaps = facts.liveness_gaps if self._is_liveness else facts.gaps
 
     @property
     def has_violations(self) -> bool:

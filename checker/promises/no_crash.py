@@ -6,6 +6,7 @@ The rules.  The first that applies to a `stopped` decides:
 2.  It is by design if the system declares it, and a fault that permits it is active or has just ended, or the
     run is stopping its servers.
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
+    So is an exit of rule 5, in a run in which a service has exited by itself.
 4.  It is explained if the server has not rejoined since a fault of rule 1.
 5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
 
@@ -60,6 +61,7 @@ _CONCLUSIONS: Final = {
     "killed": "and no fault sent that signal",
     "crashed": "and no fault explains that, but how it ended is not known",
     "in-doubt": "perhaps because of a fault whose effects are not known",
+    "service-exited": "perhaps because a service exited",
 }
 
 
@@ -198,7 +200,8 @@ class ExitRecord:
         if self.cluster.fault_state.phase is None and not is_complete:  # the servers never came up; the run says why
             return []
         exits = [one for one in self.unexplained if not self._may_be_shutdown(one, is_complete, facts)]
-        return [one._replace(doubt=one.doubt or "in-doubt") for one in exits] if self.cluster.lines_missing else exits
+        doubt = "in-doubt" if self.cluster.lines_missing else "service-exited" if facts.blameless else ""
+        return [one._replace(doubt=one.doubt or doubt) for one in exits]
 
     def _may_be_shutdown(self, one: Exit, is_complete: bool, facts: RunFacts) -> bool:
         stopped: Stopped = one.op.value

@@ -20,7 +20,7 @@ from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach, custom, latency, speedup
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from onethrone.harness.systems import conformance, extra_options, registry
+from onethrone.harness.systems import conformance, extra_options, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis import pairs
@@ -211,6 +211,7 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
 def _server_problems(system: System, plan: Plan) -> list[Problem]:
     """The plan's kinds of fault that the servers cannot have.  Raises UsageError for a broken plug-in."""
     conformance.check_servers(system, host_names(plan))
+    services.check({host: system.server(host) for host in host_names(plan)}, system.profile().services)
     refused = in_every_role(system, {host: system.server(host).unsupported_faults for host in host_names(plan)})
     return [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
 

@@ -35,6 +35,7 @@ EXPLANATIONS = {
     "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
     "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
+    "service-exited": ("A service exited by itself.", "Read its log under services/ in the run's folder."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
     "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
     "killed": (

@@ -71,6 +71,12 @@ class RunFolder:
         folder.mkdir(exist_ok=True)
         return folder
 
+    def service(self, name: str) -> Path:
+        """The folder for the logs of a service, which is created."""
+        folder = self.path / "services" / name
+        folder.mkdir(parents=True, exist_ok=True)
+        return folder
+
     def begin(self) -> None:
         """Let `current` and both `latest` links lead here."""
         _link(self.results / "current", self.path)

@@ -266,6 +266,11 @@ class ClusterMonitor:
             finally:
                 self._waiting -= 1
 
+    def wake(self) -> None:
+        """Let `wait` check its condition again, because something has happened that is no report."""
+        with self._lock:
+            self._changed.notify_all()
+
     def converged(self, servers: Iterable[str]) -> bool:
         """Whether all of these follow one leader among them, in each group, as far as their last reports say.
 

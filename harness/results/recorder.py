@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -43,6 +43,17 @@ def nests_too_deep(value: Any, levels: int = LEVELS_MAX) -> bool:
     return levels == 0 or any(nests_too_deep(item, levels - 1) for item in items)
 
 
+class Report(NamedTuple):
+    """The arguments of `Recorder.append_report`."""
+
+    host: str
+    f: str
+    value: Any
+    controller_ns: int
+    host_time: int | None
+    error_ns: int
+
+
 class Recorder(Writer):
     """Writes ops with run times; safe to use from any thread."""
 
@@ -56,6 +67,7 @@ class Recorder(Writer):
         self.phase = ""
         """The last phase that was recorded."""
         self._ended = False
+        self._held: list[Report] | None = None
         self._append_lock = threading.RLock()
 
     def now(self) -> int:
@@ -107,14 +119,28 @@ class Recorder(Writer):
     ) -> int | None:
         """Record a host's report.  `controller_ns` is its `host_time` on our monotonic clock, within `error_ns`.
 
-        Returns the index of the op; None if the run has ended.
+        Returns the index of the op; None if the run has ended, or if the report is held back.
         """
         error = None if host_time is None and not error_ns else error_ns
         with self._append_lock:
             if self._ended:
                 return None
+            if self._held is not None:
+                self._held.append(Report(host, f, value, controller_ns, host_time, error_ns))
+                return None
             at = max(0, controller_ns - self.origin_ns)
             return self.append(host, "info", f, value, time=at, host_time=host_time, time_error=error).index
+
+    def hold_reports(self) -> None:
+        """Hold the hosts' reports back, until `release_reports`."""
+        self._held = []
+
+    def release_reports(self, edit: Callable[[list[Report]], list[Report]]) -> None:
+        """If reports are held back, record what `edit` makes of them.  Later ones are recorded at once."""
+        with self._append_lock:
+            held, self._held = self._held, None
+            for host, f, value, controller_ns, host_time, error_ns in edit(held) if held else ():
+                self.append_report(host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns)
 
     def append_lines(self, batch: log_index.Batch) -> None:
         """Record when lines of a log appeared.  The times of `batch` are on our monotonic clock."""

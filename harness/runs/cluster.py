@@ -16,14 +16,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness import UnusableHosts, joined
+from onethrone.checker.plural import plural
+from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import clock_permission, privileges, reachability
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.interface import Hosts, PowerCommand
+from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCommand
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
@@ -32,6 +33,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import Backend
 
 
@@ -51,6 +53,13 @@ class Cluster:
     """Whether the run's files stay on the hosts."""
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
+    services: tuple[str, ...] = ()
+    """The hosts that were added for `Profile.services`, in its order.  No fault hits them: they have no capabilities."""
+
+    @property
+    def servers(self) -> list[str]:
+        """The plan's own hosts."""
+        return [host for host in self.remotes if host not in self.services]
 
     def hosts_with(self, backend: Backend) -> list[str]:
         """The hosts that have this back end."""
@@ -65,10 +74,11 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
     two do not reach each other, a port is taken.
     """
     consent.check(plan.hosts)
-    spec = host_spec(plan.hosts)
+    own, spec = host_spec(plan.hosts), spec_with_services(plan)
+    services = spec.names[len(own.names) :]
     with contextlib.ExitStack() as stack:
         if spec.provisioned:
-            progress.log(f"making {spec.text}")
+            progress.log(f"making {own.text}" + f", and {plural(len(services), 'more host')} for services" * bool(services))
         hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
@@ -92,7 +102,23 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             for report in reports
         }
         capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
-        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep)
+        capabilities = {host: of_host for host, of_host in capabilities.items() if host not in services}
+        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep, services=services)
+
+
+def spec_with_services(plan: Plan) -> HostSpec:
+    """The plan's hosts, and then one for each service.  Raises UsageError if those cannot be made."""
+    spec = host_spec(plan.hosts)
+    services = () if plan.attach.enabled else system_of(plan).profile().services
+    if not services:
+        return spec
+    if spec.scheme != "lab":
+        names = join_names([service.startup.name for service in services])
+        raise UsageError(
+            f"only a lab adds hosts for services, and these hosts are none: {names} would have nowhere to run",
+            remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
+        )
+    return registry.parse(f"{spec.scheme}:{len(spec.names) + len(services)}")
 
 
 def check_together(

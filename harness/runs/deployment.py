@@ -41,6 +41,7 @@ from onethrone.harness.runs.intake import EVENTS, HEARTBEATS, Intake
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
+from onethrone.harness.runs.startup import StartOrder
 from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems.interface import (
     Inspection,
@@ -48,6 +49,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
+from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
@@ -107,8 +109,10 @@ class Deployment:
         self._system = system
         self._candidates = run.candidates
         self._unstarted = set(self._candidates)
-        """The candidates, until the store serves.  They have no logs yet."""
-        self._servers = {host: system.server(host) for host in cluster.remotes}
+        """The candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
+        system = WithServices(system, cluster.services)
+        self._specs = {host: system.server(host) for host in cluster.remotes}
+        self._servers = {host: self._specs[host] for host in cluster.servers}
         self._installed: dict[str, list[str]] = {}
         """By host, the files that are not its server's data, wherever they lie."""
         self._releases = {"": Release(system, cluster.programs)}
@@ -127,6 +131,8 @@ class Deployment:
             on_event=self._on_event,
         )
         self.intake = Intake(self._servers, run, directory, self._injectors, monitor)
+        checked = [host for host in self._specs if self._health(host, self._releases[""])]
+        self.order = StartOrder(self._specs, cluster.services, checked, monitor, self.output)
         self._power_faults = PowerFaults(
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
@@ -134,7 +140,7 @@ class Deployment:
         self._stop_s, self._step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
-        self._latency = latency.as_fault(plan.nemesis, list(cluster.remotes))
+        self._latency = latency.as_fault(plan.nemesis, cluster.servers)
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self._servers.items() if server.status},
@@ -219,7 +225,7 @@ class Deployment:
     def set_names(self, deadline_s: float) -> None:
         """Make the servers' names resolve on all hosts, if they have resolvers.  Raises HostError, UsageError."""
         if names.has_resolvers(self._cluster):
-            self._request_all(dict.fromkeys(self._servers, names.records(self._cluster, self._servers)), deadline_s)
+            self._request_all(dict.fromkeys(self._specs, names.records(self._cluster, self._specs)), deadline_s)
 
     def prepare_backends(self, deadline_s: float) -> None:
         """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
@@ -252,28 +258,33 @@ class Deployment:
             self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Put all files on the hosts, and start the servers at once.  Candidates wait.  Raises HostError."""
+        """Put all files on the hosts, and start servers and services in their order.  Candidates wait.
+
+        Raises HostError and SetupFailed.
+        """
+        self._unstarted.update(self._specs)
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        self._start([host for host in self._injectors if host not in self._candidates], deadline_s)
+        hosts = [host for host in self._specs if host not in self._candidates]
+        self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)
         self._status_poller.start()
 
     def start_candidates(self, deadline_s: float) -> None:
         """Start the candidates for a lease, all at once.  Raises HostError."""
-        self._unstarted.clear()
         self._start(self._candidates, deadline_s)
 
     def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
-        if hosts:
-            self._request_all(
-                {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}, deadline_s
-            )
+        self._unstarted.difference_update(hosts)
+        requests = {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}
+        for host, answer in self._injectors.send_all(requests, deadline_s).items():
+            if host in self._servers or not self.order.is_gone(host):  # a job may be over at once
+                answer.expect()
 
     def _stream_logs(self) -> None:
-        for host, injector in self._injectors.items():
-            injector.tail(EVENTS, self._log_path(host))
-            if heartbeat := self._servers[host].heartbeat:
-                injector.tail(HEARTBEATS, f"{self._directory}/{heartbeat.path}")
+        for host, server in self._servers.items():
+            self._injectors[host].tail(EVENTS, self._log_path(host))
+            if heartbeat := server.heartbeat:
+                self._injectors[host].tail(HEARTBEATS, f"{self._directory}/{heartbeat.path}")
 
     def _log_path(self, host: str) -> str:
         return f"{self._directory}/{self.intake.parsers[host].path}"
@@ -285,7 +296,7 @@ class Deployment:
     def _upload_files(self, host: str) -> None:
         release = self._release_on[host]
         files = release.system.server(host).read_files()
-        self._installed[host] = [*files, *self._servers[host].logs, *self._servers[host].own_logs]
+        self._installed[host] = [*files, *self._specs[host].logs, *self._specs[host].own_logs]
         for path, content in files.items():
             self._put(host, content, f"{self._directory}/{path}")
         if host in release.programs:
@@ -369,6 +380,10 @@ class Deployment:
             server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
+        if spec.startup.restart != "no":
+            server["restart"] = spec.startup.restart
+        if health := self._health(host, release):
+            server["health"] = health
         if command.exits:
             server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
         if command.reader:
@@ -379,16 +394,24 @@ class Deployment:
             server["step_down"] = release.with_programs(host, spec.step_down)
         return server
 
+    def _health(self, host: str, release: Release) -> dict[str, Any]:
+        """The host's health check, as the injector takes it; empty if it has none."""
+        check = release.system.server(host).startup.healthcheck
+        if check is None or not check.test:
+            return {}
+        rules = {name: getattr(check, name) for name in ("interval_s", "timeout_s", "retries", "start_period_s")}
+        return {"argv": list(check.test), **rules}
+
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Like `Intake.drain`, while the servers run.  Candidates first record the acts that they hold back."""
 
         def catch_up(host: str) -> None:
-            if heartbeat := self._servers[host].heartbeat:
+            if heartbeat := self._specs[host].heartbeat:
                 self._folders[host].run(_FLUSH.format(path=shlex.quote(heartbeat.flush_path)))
             self._injectors[host].request("drain", deadline_s).expect()
 
         failed = self._on_each_host(catch_up, raises=False)
-        received = {host: self.intake.received(host) for host in self._injectors}
+        received = {host: self.intake.received(host) for host in self._servers}
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
 
     def stop_servers(self, deadline_s: float) -> None:
@@ -399,14 +422,17 @@ class Deployment:
         """
         self._status_poller.stop()
         self._probations.stop()
+        self.order.on_shutdown()
         self.intake.shutdown_ns = time.monotonic_ns()
         stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
-        followers = [host for host in self._injectors if host not in self._candidates and host != leader]
+        followers = [host for host in self._servers if host not in (*self._candidates, *self._unstarted, leader)]
         answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)
         answers |= self._injectors.send_all({host: {**stop, "stop_s": self._stop_s} for host in followers}, deadline_s)
         if leader is not None:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
             answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
+        services = [host for host in self._cluster.services if host not in self._unstarted]
+        answers |= self._injectors.send_all(dict.fromkeys(services, Request(do="stop", how="kill")), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
@@ -445,7 +471,7 @@ class Deployment:
         profile, server = self._system.profile(), self._servers[host]
         ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
         ports = ports.union([server.client_port or profile.default_port]) - {0}
-        peers = [name for name in self._cluster.addresses if name not in self._candidates]
+        peers = [name for name in self._servers if name not in self._candidates]
         spared = [address for name in peers for address in self._cluster.addresses[name]]
         return {"ports": sorted(ports), "spared": spared, "user": server.user}
 
@@ -495,6 +521,7 @@ class Deployment:
             self.intake.parsers[host] = release.system.server(host).parser()
         else:
             self.intake.on_event(host, event)
+            self.order.on_event(host, event)
 
     # ---- the servers' files ------------------------------------------------------------------------------------------
 
@@ -504,14 +531,14 @@ class Deployment:
 
     def output(self, host: str) -> list[str]:
         """The last lines that the host's program printed itself.  Raises HostError."""
-        return list(filter(str.strip, map(self._servers[host].unwrap, self._last_lines(host))))
+        return list(filter(str.strip, map(self._specs[host].unwrap, self._last_lines(host))))
 
     def log_problems(self) -> dict[str, str]:
         """By host, why its server's log is incomplete (`ServerSpec.check_log`).  A lost host has no entry."""
         problems: dict[str, str] = {}
 
         def check(host: str) -> None:
-            if (command := self._servers[host].check_log) and host not in self._unstarted:
+            if (command := self._specs[host].check_log) and host not in self._unstarted:
                 problems[host] = printable(self._folders[host].run(shlex.join(command)))
 
         self._on_each_host(check, raises=False)
@@ -526,7 +553,7 @@ class Deployment:
         return exit_reason(self._last_lines(host))
 
     def _last_lines(self, host: str) -> list[str]:
-        path = shlex.quote(self.intake.parsers[host].path)
+        path = shlex.quote((self.intake.parsers.get(host) or self._specs[host].parser()).path)
         return self._folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true').splitlines()
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
@@ -565,7 +592,7 @@ class Deployment:
 
         def fetch(host: str) -> None:
             self._folders[host].chown_to_login()
-            for log in () if host in self._unstarted else self._servers[host].logs:
+            for log in () if host in self._unstarted else self._specs[host].logs:
                 remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
                 try:
                     self._cluster.remotes[host].get(

@@ -110,8 +110,8 @@ class Intake:
         self._directory = directory
         self._injectors = injectors
         self._monitor = monitor
-        self.parsers = {host: servers[host].parser() for host in injectors}
-        self.sids = {host: run.ensemble[host].sid for host in injectors}
+        self.parsers = {host: servers[host].parser() for host in servers}
+        self.sids = {host: run.ensemble[host].sid for host in servers}
         self.sid_by_identity = {servers[host].identity: sid for host, sid in self.sids.items()}
         self.skewed: set[str] = set()
         """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
@@ -124,11 +124,11 @@ class Intake:
         self.shutdown_ns: int | None = None
         """When the run began to stop its servers, by `time.monotonic_ns`."""
         self._adding_group = threading.Lock()
-        self._unreadable = dict.fromkeys(injectors, 0)
-        self._new_ops: dict[str, list[int | None]] = {host: [] for host in injectors}
+        self._unreadable = dict.fromkeys(servers, 0)
+        self._new_ops: dict[str, list[int | None]] = {host: [] for host in servers}
         """The indexes of the ops that were recorded since the host's present line began."""
-        self._order = {host: ReportOrder() for host in injectors}
-        self._unmatched = UnmatchedLines({host: servers[host].identity for host in injectors}, self._record_unmatched)
+        self._order = {host: ReportOrder() for host in servers}
+        self._unmatched = UnmatchedLines({host: servers[host].identity for host in servers}, self._record_unmatched)
 
     def fail(self, host: str, problem: str) -> None:
         """Log a problem that makes the run incomplete."""
@@ -139,9 +139,9 @@ class Intake:
         """Wait for the last lines.  Returns, by host, how many it `sent` (None if unknown) and how many `received`."""
         until = time.monotonic() + deadline_s
         counts: dict[str, dict[str, int | None]] = {}
-        for host, injector in self._injectors.items():
+        for host in self._servers:
             try:
-                sent = injector.drain(max(1.0, until - time.monotonic()), self.shutdown_ns)[EVENTS]["sent"]
+                sent = self._injectors[host].drain(max(1.0, until - time.monotonic()), self.shutdown_ns)[EVENTS]["sent"]
             except (HostError, KeyError) as error:
                 LOG.warning("%s: its events could not be counted: %s", host, error)
                 sent = None
@@ -261,6 +261,8 @@ class Intake:
         name = event["event"]
         if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
+        if host not in self._servers or name == "health":  # `harness.runs.startup` follows services and health checks
+            return
         if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])
         elif name == "lost":
@@ -290,6 +292,7 @@ class Intake:
             stopped = msgspec.convert(value, Stopped)
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words
+            design += "; its policy restarts it" * stopped.restarts
             self._monitor.log(f"{host} {stopped.describe()}, and we did not stop it{design}")
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:

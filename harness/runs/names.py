@@ -20,7 +20,7 @@ from onethrone.nemesis.kinds.interface import Request
 
 def has_resolvers(cluster: Cluster) -> bool:
     """Whether the hosts can know each other by name."""
-    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.remotes)
+    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.servers)
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
@@ -28,7 +28,7 @@ def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
     named = has_resolvers(cluster)
     return {
         host: Node(host, sid, cluster.addresses[host][0], directory, name_of(host) if named else "")
-        for sid, host in enumerate(cluster.remotes, 1)
+        for sid, host in enumerate(cluster.servers, 1)
     }
 
 

@@ -29,6 +29,7 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems import mixed, notation
 from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.kinds.backends import RELEASES
 
@@ -75,7 +76,8 @@ class Releases(contextlib.ExitStack):
         versions = versions_in(faults)
         for version in (version for version in versions if version not in self.by_version):
             self._progress.log(f"fetching release {version}")
-            system, cluster = system_at(self._plan, self._ensemble, version), self._cluster
+            cluster = self._cluster
+            system = WithServices(system_at(self._plan, self._ensemble, version), cluster.services)
             installed = programs.installed(
                 cluster.remotes, cluster.privilege, system, self._plan.hosts.directory, self._progress
             )

@@ -82,9 +82,11 @@ from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.names import nodes_of
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
+from onethrone.harness.runs.startup import SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.log_parsing import IncompleteLog, UnreadableLog, by_hosts
+from onethrone.harness.systems.services import WithServices
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
@@ -105,6 +107,7 @@ REFUSALS: dict[type, str] = {
     programs.UnrunnableCommand: "a server's command cannot be run",
     NoAct: "no act can be judged",
     NoEpochs: "the leader names no epoch",
+    SetupFailed: "the set-up failed",
 }
 
 EXIT_GRACE_S = 5.0
@@ -204,7 +207,7 @@ def execute(
     Args:
         results: The folder that holds all runs.
         keep: Leave the hosts up, with the run's files on them.
-        refuse_logs: Raise the last five errors below, instead of returning them as a `failure` like any other.
+        refuse_logs: Raise the last six errors below, instead of returning them as a `failure` like any other.
         report: False leaves `report.html` to the caller, if the run finishes.
         live: Called once the cluster has a leader, to inject the faults.
         on_folder: Called with the run's folder, as soon as that exists.
@@ -219,6 +222,7 @@ def execute(
         UnusableClients: The system's client starts on no host.  The folder stays, too.
         UnrunnableCommand: A server's command needs a program that its host lacks.  The folder stays, too.
         NoAct: No candidate for a lease acted.  The folder stays, too.
+        SetupFailed: A service failed, or a dependency was never met.  The folder stays, too.
         NoEpochs: The system claims `unique-leader`, and its first leader names no epoch.  The folder stays, too.
     """
     progress.hold_clock()
@@ -346,8 +350,9 @@ class _Run:
                 if left_out:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
+            whole = WithServices(system, cluster.services)
             with (
-                programs.installed(cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress) as ready,
+                programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress) as ready,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):
                 releases.fetch(schedule.faults)
@@ -476,6 +481,7 @@ class Phases:
             for release in releases.by_version.values():
                 self.deployment.stage(release)
             self.start_servers()
+            self.deployment.order.end_setup(self.recorder, self.run_op)
             self.deployment.sync_data(self.plan.time.start_s)
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
@@ -588,7 +594,9 @@ class Phases:
         return self.progress.working("the schedule is running", usually_s=schedule.expected_s)
 
     def start_servers(self) -> None:
-        """Returns when the cluster has a leader.  Raises HarnessError."""
+        """Returns when the cluster has a leader.  Raises HarnessError and SetupFailed."""
+        if self.deployment.order.has_setup:
+            self.recorder.hold_reports()
         self.deployment.set_names(self.plan.time.start_s)
         self.deployment.prepare_backends(self.plan.time.start_s)
         self.deployment.start_latency(self.plan.time.start_s)
@@ -647,10 +655,11 @@ class Phases:
         condition: Callable[[ClusterMonitor, Sequence[str]], bool],
     ) -> None:
         """Raises HarnessError if the condition does not hold for all servers in time, or if one has exited."""
-        monitor, names, intake = self.monitor, self.servers, self.deployment.intake
+        monitor, names, intake, order = self.monitor, self.servers, self.deployment.intake, self.deployment.order
         reached = monitor.wait(
-            lambda _: condition(monitor, names) or bool(self.exited() or intake.refusal), self.start_s
+            lambda _: condition(monitor, names) or bool(self.exited() or intake.refusal or order.failed()), self.start_s
         )
+        order.refuse_failed()
         if intake.refusal:
             raise intake.refusal
         if self.exited():  # the others may be about to exit for the same reason
@@ -661,6 +670,7 @@ class Phases:
     def exited(self) -> list[str]:
         """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
         exited = [name for name in self.servers if self.monitor.all_exited([name])]
+        exited = [name for name in exited if not self.monitor.last_stop(name).get("restarts")]
         return exited if len(exited) == len(self.servers) or not self.plan.attach.enabled else []
 
     def fail_without_leader(self) -> NoReturn:
@@ -676,8 +686,8 @@ class Phases:
                 remedy += f" The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
         unreadable, incomplete = self.unreadable_logs(), self.deployment.log_problems()
-        silent = self.monitor.silent(self.servers)
-        remedy += "".join(f"\n  {problem}" for problem in by_hosts(incomplete).splitlines())
+        silent, hints = self.monitor.silent(self.servers), self.deployment.order.hints()
+        remedy += "".join(f"\n  {problem}" for problem in [*by_hosts(incomplete).splitlines(), *hints])
         # The servers hold the ports that are to be tried.
         self.begin_shutdown()
         self.deployment.stop_servers(self.plan.time.collect_s)
@@ -704,7 +714,7 @@ class Phases:
                 unreadable,
                 remedy=f"No fault was injected. Check {source}. "
                 f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
-                "[time] start_s.",
+                "[time] start_s." + "".join(f"\n  {hint}" for hint in hints),
             )
         raise HarnessError(self.rules.describe_failed_start(f"{why}: {situation}"), remedy=remedy)
 
@@ -753,6 +763,7 @@ class Phases:
         """Enter the phase `end`, if the schedule did not get there: what follows is our doing, not the system's."""
         if self.recorder.phase != "end":
             with contextlib.suppress(HarnessError):  # the recorder keeps its failure, and the servers must still stop
+                self.deployment.order.end_setup(self.recorder, self.run_op)
                 self.recorder.note("controller", "info", "phase", {"phase": "end"})
 
     def finish(
@@ -779,6 +790,8 @@ class Phases:
         host_folders: dict[str, Path] = {}
         try:
             host_folders = {name: self.folder.host(name) for name in self.names}
+            for host, service in zip(self.cluster.services, self.system.profile().services, strict=False):
+                host_folders[host] = self.folder.service(service.startup.name)
         except OSError as error:
             self.progress.log(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
         else:
@@ -789,6 +802,7 @@ class Phases:
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}
         value |= {"latency": measured} if measured else {}
+        value |= self.deployment.order.end_fields()
         self.recorder.note("controller", "info", "end", value)
         for problem in (
             self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
@@ -817,7 +831,8 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     starved (`checker.excuses`).
     """
     ports = () if isinstance(system, AttachedSystem) else system.profile().ports  # attached servers still hold theirs
-    reachable = reachability.recheck(cluster.remotes, cluster.addresses, ports, cluster.privilege)
+    remotes = {host: cluster.remotes[host] for host in cluster.servers}
+    reachable = reachability.recheck(remotes, cluster.addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}
     for problem in reachable.problems:
         by_host.setdefault(problem.host, []).append(problem.what)

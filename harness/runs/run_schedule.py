@@ -249,12 +249,14 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     candidates, names = len(system.profile().candidates), host_names(plan)
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
+        services = [service.startup.name for service in system.profile().services]
+        spared = f" No fault can hit a service: {', '.join(services)}." if services else ""
         raise UsageError(
             "\n".join(
                 f"{written_schedule.name_of(plan.nemesis.schedule)}: {wrong.fault}: {wrong.message}"
                 for wrong in mistakes
             ),
-            remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
+            remedy=f"Leave these faults out, or aim them at another target, such as {others}.{spared}",
         )
 
 

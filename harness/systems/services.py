@@ -1,7 +1,7 @@
 """Services: what runs beside the servers and takes no part in their election, such as a proxy or a set-up job.
 
 The model.  A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
-three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.services`).
+three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.startup`).
 
 From a Compose file:
 
@@ -11,14 +11,20 @@ From a Compose file:
 
 from __future__ import annotations
 
+import graphlib
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import Any, get_args
 
-from onethrone.harness.systems.containers import Service
-from onethrone.harness.systems.interface import Command, ServerSpec, Startup
+from onethrone.harness import UsageError
+from onethrone.harness.systems.containers import Condition, Service
+from onethrone.harness.systems.interface import Command, Profile, ServerSpec, Startup, System
 from onethrone.harness.systems.reports import ServerReport
 
 LOG = "service.log"
+_NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
+_RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
 
 
 class _Unparsed:
@@ -60,3 +66,44 @@ def startup_of(one: Service) -> Startup:
 def from_compose(one: Service, directory: str) -> ServerSpec:
     """The entry of `Profile.services` for a Compose service that is no member."""
     return replace(service((), directory, startup_of(one)), container=one.container, aliases=(one.name, *one.aliases))
+
+
+def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> None:
+    """Raise UsageError if these servers, by host, and these services cannot be started in any order."""
+    named = [(spec.startup.name or host, spec.startup) for host, spec in servers.items()]
+    named += [(spec.startup.name, spec.startup) for spec in services]
+    startups = dict(named)
+    for name, startup in named:
+        if startups[name] is not startup or not _NAME.fullmatch(name):
+            remedy = "Give each server and service a name of its own, of letters, digits, and . - _"
+            raise UsageError(f"{name!r} cannot name a server or a service here", remedy=remedy)
+        if not _RESTART.fullmatch(startup.restart):
+            remedy = "Use no, always, unless-stopped, on-failure or on-failure:COUNT."
+            raise UsageError(f"{name}: there is no restart policy {startup.restart!r}", remedy=remedy)
+        for other, condition in startup.depends_on.items():
+            if other not in startups:
+                raise UsageError(f"{name} depends on {other!r}, which is no server or service of this run")
+            if condition not in get_args(Condition):
+                remedy = f"Use {', '.join(get_args(Condition))}."
+                raise UsageError(f"{name}: there is no condition {condition!r}", remedy=remedy)
+    try:
+        graphlib.TopologicalSorter({name: startup.depends_on for name, startup in named}).prepare()
+    except graphlib.CycleError as error:
+        cycle = " -> ".join(reversed(error.args[1]))
+        raise UsageError(f"depends_on has a cycle, so nothing in it can start: {cycle}") from None
+
+
+class WithServices:
+    """A system whose `server` also describes what runs on the hosts of its services."""
+
+    Settings: Any = None
+
+    def __init__(self, system: System, hosts: Sequence[str]) -> None:
+        self._system = system
+        self._services = dict(zip(hosts, system.profile().services, strict=False))
+
+    def profile(self) -> Profile:
+        return self._system.profile()
+
+    def server(self, host: str) -> ServerSpec:
+        return self._services.get(host) or self._system.server(host)

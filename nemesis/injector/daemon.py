@@ -54,7 +54,7 @@ DISK_PERIOD_S = 0.5
 STARVATION_PERIOD_S = 0.1
 """Seconds between two checks of whether the host is starved."""
 RESTART_PERIOD_S = 0.1
-"""Seconds between two checks for servers that are due to be restarted."""
+"""Seconds between two checks for servers that are due to be restarted, or for a health check."""
 HEAL_AGAIN_S = 1.0
 """Seconds until faults that could not be undone are undone once more."""
 AHEAD_MAX_NS = 1_000_000_000
@@ -193,6 +193,7 @@ class Daemon:
         self.later(RESTART_PERIOD_S, self._restart_servers)
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
+            server.check_health()
             if server.should_run and server.restart_at is not None and server.restart_at <= time.monotonic():
                 self._drive(self.operations.restart(server), lambda verified: None)
 

@@ -5,7 +5,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "clock_backend", "stop_s", "clck",
                 "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
-                "data": {"path", "installed", "seed"}}}
+                "restart", "health", "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}

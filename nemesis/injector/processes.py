@@ -16,6 +16,7 @@ The rules:
     (`nemesis.injector.state_files`).
 5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  So is
     one whose exit is by design.  In a crash loop the delay doubles, up to RESTART_MAX_S.
+    `restart` is a policy of Docker's, such as `on-failure:3`.  An exit that it follows is still reported in full.
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
@@ -37,6 +38,7 @@ from onethrone.nemesis.injector import exits, faketime, linux, state_files, sync
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
+from onethrone.nemesis.injector.health import Health
 from onethrone.nemesis.injector.terminal import Terminal
 
 Operation = Generator[float, None, dict[str, Any]]
@@ -90,6 +92,7 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
+        self.health = Health(definition, notify) if definition.get("health") else None
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
         self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
 
@@ -208,6 +211,8 @@ class ServerProcess:
 
     def _destroy(self) -> list[int]:
         """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
+        if self.health is not None:
+            self.health.close()
         left = [pid for life in self.lives for pid in life.destroy()]
         supervisor, self.syncs = self.syncs, None
         if supervisor is not None:
@@ -241,6 +246,8 @@ class ServerProcess:
         self.own_exits += not requested
         always_restarts = self.definition.get("restart_s") is not None
         details = {} if requested or always_restarts else exits.inspect(self.definition, code, self._output_offset)
+        if not requested and self.should_run and self._policy_restarts(code):
+            details["restarts"] = True
         self._notify(
             "stopped",
             server=self.name,
@@ -251,8 +258,21 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-        if (always_restarts and not requested) or "permitted_by" in details:
+        if (always_restarts and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
+
+    def _policy_restarts(self, code: int) -> bool:
+        policy, _, count = self.definition.get("restart", "no").partition(":")
+        if policy == "on-failure":
+            return code != 0 and not 0 < int(count or 0) < self.own_exits
+        return bool(policy != "no")
+
+    def check_health(self) -> None:
+        """Called several times a second."""
+        if self.health is not None and self.proc is None:
+            self.health.close()
+        elif self.health is not None:
+            self.health.poll(server_runs=not self.paused)
 
     def _on_supervisor_exit(self, code: int | None) -> None:
         """Rule 8.  A candidate must come back, or it would be accused of not taking over."""
@@ -264,7 +284,7 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
-        return self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
+        return self.definition.get("restart_s") is not None or any(map(self.definition.get, ("exits", "restart")))
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""
@@ -384,6 +404,8 @@ class ServerProcess:
         self.lives.append(life)
         self.family, self.proc = life, life.first
         self.starts += 1
+        if self.health is not None:
+            self.health.on_start()
 
 
 def _library_start(proc: linux.Identity) -> Generator[float, None, int | None]:

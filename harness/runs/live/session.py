@@ -183,9 +183,8 @@ class Session:
         streams = phases.deployment.catch_up(phases.plan.time.collect_s)
         reason = phases.problems(self._nemesis, self._workload)
         folder.path.mkdir(parents=True)
-        phases.recorder.save_copy(
-            folder.history, {"complete": not reason, "streams": streams, "reason": reason or None}
-        )
+        end = {"complete": not reason, "streams": streams, "reason": reason or None}
+        phases.recorder.save_copy(folder.history, end | phases.deployment.order.end_fields())
         run.save_plan(phases.plan, folder)
         self._nemesis.recorded().save(folder.schedule)
         if not phases.plan.promises:

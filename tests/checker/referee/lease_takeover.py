@@ -223,7 +223,7 @@ class Takeover:
         case = self.case
         judgment = Judgment(unknown=self.has_no_recovery(), tested=case.lead_moved)
         guessed = case.assumed and not case.terms.get("takeover_stated")
-        withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
+        withdrawn = guessed or bool(case.silent_hosts() or case.hindered or case.service_exited)
         for idle in self.idle_times:
             lengths = [end - begin for (begin, end), _, _ in self.measured([idle])]
             judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover

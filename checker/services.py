@@ -1,0 +1,42 @@
+"""What a verdict makes of services, and of the time in which a run set its cluster up (docs/judging.md, "Services").
+
+A service, such as a proxy or the store of Patroni, is in no ensemble, and no promise is about it.  The op `end` lists
+the services.  Nobody knows which of them the servers need.  So if one has exited by itself after the set-up, the
+violations of liveness and of `no-crash` are withdrawn.  A run without such a violation stays valid, and says so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Reason, format_duration
+from onethrone.checker.schema import End, ServiceEnd
+
+
+def failure(end: End | None) -> Reason | None:
+    """Returns why a service may be to blame for an outage or a crash; None if none is."""
+    exits = (_describe_exits(name, one) for name, one in (end.services if end else {}).items() if one.exits)
+    return next((Reason("service-exited", f"the service {text}") for text in exits), None)
+
+
+def describe(end: End | None) -> str:
+    """Returns sentences on the services and the set-up; or nothing."""
+    return " ".join(_sentences(end)) if end else ""
+
+
+def _sentences(end: End) -> Iterator[str]:
+    if end.services:
+        yield f"Ran as services, with no faults and no promises: {join_with_and(list(end.services))}."
+    yield from (f"The service {_describe_exits(name, one)}." for name, one in end.services.items() if one.exits)
+    if end.setup_s:
+        yield f"Set-up, which is not judged: {format_duration(end.setup_s)}."
+    if end.setup_exits:
+        counts = join_with_and([f"{host} {plural(count, 'time')}" for host, count in end.setup_exits.items()])
+        yield f"Exited before they first joined, and were restarted by their policy: {counts}."
+
+
+def _describe_exits(name: str, service: ServiceEnd) -> str:
+    fate = "was restarted" if service.restarted else "stayed down"
+    words = f" ({service.last_line[:200]!r})" if service.last_line else ""
+    return f"{name} exited by itself {plural(service.exits, 'time')}{words}, and {fate}"
