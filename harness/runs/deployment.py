@@ -42,6 +42,7 @@ from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
 from onethrone.harness.runs.status_poller import StatusPoller
+from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import (
     Inspection,
     System,
@@ -351,7 +352,7 @@ class Deployment:
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
-            "env": release.environment(host) | command.env,
+            "env": release.environment(host) | ({} if spec.container else command.env),
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if is_skewed else None,
@@ -371,6 +372,8 @@ class Deployment:
             server["restart_s"] = command.restart_s
         if command.exits:
             server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
+        if spec.container:
+            server["container"] = f"{self._directory}/{container_on_host.FOLDER}"
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:

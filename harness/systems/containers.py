@@ -8,13 +8,24 @@ a fault of the network needs no change.  A `Service` is a container with its nam
         container=Container(image="quay.io/coreos/etcd:v3.5.21", command=("etcd", "--name=etcd1")),
         depends_on={"setup": "service_completed_successfully"},
     )
+
+`container_on_host` runs it there.  A command on that host reaches into it with `exec_command`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Literal
+import contextlib
+import itertools
+import json
+import os
+import stat
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, Literal
+
+from onethrone.harness.systems import container_on_host, uploads
 
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
@@ -30,6 +41,8 @@ class Volume:
         name: Volumes with the same name are one folder, even on different hosts.  Empty for one that is not shared.
         read_only: Whether the container cannot write to it.
         tmpfs: Whether it is in memory, and empty after each start.
+        host_path: Where its host keeps it, if not among the container's data: an absolute path, or one in the run's
+            folder.  If nothing is there yet, it is created like any other volume.
     """
 
     target: str
@@ -37,6 +50,7 @@ class Volume:
     name: str = ""
     read_only: bool = False
     tmpfs: bool = False
+    host_path: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,6 +88,7 @@ class Container:
         healthcheck: Replaces the image's.
         ulimits: The soft and the hard limit, by a name such as `nofile`.
         stop_signal: The signal that asks it to exit, such as `SIGINT`.
+        name: The name of the image among the server's programs.
     """
 
     image: str
@@ -87,6 +102,22 @@ class Container:
     healthcheck: HealthCheck | None = None
     ulimits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     stop_signal: str = ""
+    name: str = "image"
+
+    def uploads(self) -> dict[str, str]:
+        """The sources of its volumes, by their names among the server's programs."""
+        return {_upload_name(volume): volume.source for volume in self.volumes if os.path.exists(volume.source)}
+
+    def files(self, environment: Mapping[str, str]) -> dict[str, Callable[[], bytes]]:
+        """What its host needs to run it with these further variables, like `ServerSpec.files`."""
+        return {
+            container_on_host.PROGRAM: Path(container_on_host.__file__).read_bytes,
+            container_on_host.CONFIGURATION: lambda: json.dumps(self._configuration(environment)).encode(),
+        }
+
+    def _configuration(self, environment: Mapping[str, str]) -> dict[str, Any]:
+        volumes = [asdict(volume) | _origin(volume) for volume in self.volumes]
+        return asdict(self) | {"environment": {**self.environment, **environment}, "volumes": volumes}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,3 +139,35 @@ class Service:
     ports: Sequence[int] = ()
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     restart: str = "no"
+
+
+def exec_command(directory: str, argv: Sequence[str]) -> list[str]:
+    """The command with which root, on a server's host, runs `argv` in its container, like `docker exec`.
+
+    It has the server's user, variables and working directory, and passes on the standard streams and the exit status.
+    That is 125 while the container is not running.  Killing it kills what it runs.  No fault reaches it.
+
+    Args:
+        directory: The `Node.directory` of the server.
+        argv: A program of the image, and its arguments.
+    """
+    return [*container_on_host.launcher(directory, "exec"), *argv]
+
+
+def _upload_name(volume: Volume) -> str:
+    return f"volume-{zlib.crc32(os.fsencode(volume.source)):08x}"
+
+
+def _origin(volume: Volume) -> dict[str, Any]:
+    """An upload loses its modes and owners, so they travel beside it.  Raises UsageError."""
+    if not os.path.exists(volume.source):  # Docker makes an empty folder of a source that is missing
+        return {"attributes": {}} if volume.source else {}
+    source, attributes = Path(volume.source), {}
+    with contextlib.suppress(OSError):  # the upload says what cannot be read
+        for path in itertools.chain([source], uploads.contents(source) if source.is_dir() else ()):
+            status = source.stat() if path is source else path.lstat()
+            mode, is_ours = status.st_mode & 0o777, status.st_uid == os.geteuid()
+            if path is source or not (stat.S_ISLNK(status.st_mode) or (is_ours and mode in (0o644, 0o755))):
+                owner = (-1, -1) if is_ours else (status.st_uid, status.st_gid)
+                attributes[str(path.relative_to(source))] = (mode, *owner)
+    return {"upload": _upload_name(volume), "attributes": attributes}

@@ -37,6 +37,7 @@ from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
@@ -601,7 +602,12 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.
+        container: The container in which the server runs, if it does.  Its image, its volumes' sources and crun join
+            `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
+            replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
+            supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
+            commands run on the host, too, and reach into the container with `containers.exec_command`.  With
+            `data_dir="container/data"`, faults hit its volumes and its writable layer.
         aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
         startup: What it waits for, and what restarts it.
     """
@@ -639,11 +645,18 @@ class ServerSpec:
     def argv(self) -> list[str]:
         """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
-        return [*self.command.argv, *wrappers] if self.command.takes_wrappers else [*wrappers, *self.command.argv]
+        if self.command.takes_wrappers:
+            return [*self.command.argv, *wrappers]
+        launcher = container_on_host.launcher(self.command.cwd, "run") if self.container else []
+        return [*wrappers, *launcher, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        if container := self.container:
+            own = [Program(container.name, image=container.image), Program("crun", debian="crun")]
+            own += [Program(name, upload=source) for name, source in container.uploads().items()]
+            return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:
             return self.programs
         name = self.command.argv[0] if self.command.argv else "sh"
@@ -659,7 +672,8 @@ class ServerSpec:
         Raises:
             UsageError: A file is not available, such as the program of a release.
         """
-        return {path: content() if callable(content) else content for path, content in self.files.items()}
+        files = {**self.files, **(self.container.files(self.command.env) if self.container else {})}
+        return {path: content() if callable(content) else content for path, content in files.items()}
 
 
 # ---- the system ------------------------------------------------------------------------------------------------------

@@ -17,7 +17,8 @@ The rules:
 
 1.  A fault reaches `Family.members`: the whole family except our helpers.  The clean-up reaches the helpers, too.
 2.  A *helper* has HELPER_MARK as its limit of file locks.  Linux ignores that limit, children inherit it, and everybody
-    may read it.  What runs below a helper is spared with it, unless it is unmarked and in the first process's session.
+    may read it.  What runs below a helper is spared with it, unless it is unmarked and in the first process's session,
+    or in the server's container.
 3.  The first process is always a member, so a wrapper of ours can mark itself to have its later children spared.
 4.  A process is signalled only while it has the start time with which it was found.
 """
@@ -35,7 +36,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import container, linux
 
 try:
     import ctypes
@@ -110,7 +111,7 @@ class Family:
             if process.identity == self.first:
                 return False
             if _is_marked(process.pid):
-                return True
+                return process == ancestry[0] or not container.is_inside(ancestry[0].pid)
             if self.first is not None and ancestry[0].session == self.first.pid:
                 return False
         return False

@@ -21,6 +21,8 @@ The rules:
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
 8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed,
     since it could never sync again.  Only one with `restart_s` is started again, with a new supervisor.
+9.  With `container`, a stop signals only its process 1 (`nemesis.injector.container`).  A container that we fail to
+    start is no exit of the server's own.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from collections.abc import Generator
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import exits, faketime, linux, state_files, syncs, vdso
+from onethrone.nemesis.injector.container import Container
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
@@ -90,7 +93,12 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
+        self._container = Container(definition.get("container"))
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
+        if mode and definition.get("container"):  # the container sees the file's whole folder
+            path = os.path.join(definition["container"], "clock", "skew")
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            os.chmod(os.path.dirname(path), 0o755)
         self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
@@ -125,7 +133,8 @@ class ServerProcess:
         self._requested_stop = how
         escalated = False
         if how == "stop":
-            self.family.signal(signal.SIGTERM)
+            if not self._container.stop():
+                self.family.signal(signal.SIGTERM)
             until = time.monotonic() + float(self.definition.get("stop_s", DEFAULT_STOP_S))
             while self._is_alive() and time.monotonic() < until:
                 yield 0.005
@@ -233,8 +242,11 @@ class ServerProcess:
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.lives[-1].exit_code()
         self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
-        if proc is None or code is None or self.family.signal(signal.SIGKILL):
+        if proc is None or code is None or self.family.signal(signal.SIGKILL) or self._container.has_output():
             return
+        if failure := self._container.pop_failure():
+            self._notify("container-failed", server=self.name, error=failure)
+            requested = requested or "kill"
         self.proc, self._requested_stop = None, ""
         linux.remove_shared_memory(proc.pid)
         self._last_code = code

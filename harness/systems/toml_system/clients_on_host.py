@@ -75,7 +75,7 @@ class Client:
         pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         with self.lock:
             try:
-                self._process = commands.spawn(["sh", "-c", command], start_new_session=True, bufsize=0, **pipes)
+                self._process = commands.spawn(commands.shell(command), start_new_session=True, bufsize=0, **pipes)
             except OSError as error:
                 raise NoAnswer(f"the client cannot be started: {error}") from None
             self.running.add(self)

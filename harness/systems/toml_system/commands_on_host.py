@@ -24,6 +24,8 @@ The rules:
 3.  Faults reach this program and all that `start` has started, daemons too.  They spare what this program starts after
     that, because it then has the mark of a helper (`nemesis.injector.families`).  No daemon outlives the server.
 4.  A server is killed if its log exceeds LOG_MAX bytes.  The answers to polls count, too.
+5.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
+    What is left for the host runs as root, who alone can enter the container.
 """
 
 from __future__ import annotations
@@ -41,7 +43,10 @@ import sys
 import tempfile
 import threading
 import time
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.container_on_host import Setup
 
 PREFIX = "onethrone> "
 OUTPUT_MAX = 64 << 10
@@ -82,11 +87,12 @@ class Commands:
         self.pid_file = os.path.join(self.base, "server.pid")
         """It exists from the first start on."""
         self._initialized_file = os.path.join(self.base, "initialized")
+        self.container = _container(self.base) if self.config.get("container") else None
         self.credentials = self._credentials()
 
     def _credentials(self) -> dict[str, Any]:
         """The arguments of `Popen` that switch to the configured user.  Only root can do that."""
-        if os.geteuid() != 0:
+        if os.geteuid() != 0 or self.container:
             return {}
         user = pwd.getpwnam(self.config["user"])
         return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
@@ -95,11 +101,16 @@ class Commands:
         """At the first start, and after a fault has changed the data.  A file that is there stays as it is."""
         self._make_folder(".")
         if self.config.get("data_dir"):  # a disk fault may have mounted it already, for root
-            os.chmod(self._make_folder(self.config["data_dir"]), 0o700)
+            os.chmod(self._make_folder(self.config["data_dir"]), self._mode)
         for name, text in self.config["files"].items():
             self._make_folder(os.path.dirname(name))
             if not (os.path.exists(self.pid_file) and os.path.exists(os.path.join(self.folder, name))):
                 self.write_file(name, text.encode("utf-8", "surrogateescape"))
+
+    @property
+    def _mode(self) -> int:
+        """For what is the user's alone.  In a container, an entrypoint may become any user."""
+        return 0o777 if self.container else 0o700
 
     def _make_folder(self, name: str) -> str:
         """Give the user this folder of the working directory, and those above it.  Returns its path."""
@@ -108,6 +119,8 @@ class Commands:
             path = os.path.join(path, part)
             os.makedirs(path, exist_ok=True)
             self.chown(path)
+            if self.container:
+                os.chmod(path, self._mode)
         return path
 
     def chown(self, file: str | int) -> None:
@@ -122,7 +135,7 @@ class Commands:
         with open(descriptor, "wb") as file:
             file.write(content)
             file.flush()
-            os.fchmod(descriptor, 0o700)
+            os.fchmod(descriptor, self._mode & 0o755)
             self.chown(descriptor)
             os.rename(partial, path)
             os.fsync(descriptor)
@@ -146,7 +159,12 @@ class Commands:
         return bool(self.config.get("init")) and not os.path.exists(self._initialized_file)
 
     def environment(self) -> dict[str, str]:
-        return {**os.environ, "HOME": self.folder, **self.config.get("env", {})}
+        variables = {**os.environ, "HOME": self.folder, **self.config.get("env", {})}
+        return {**variables, "ONETHRONE_HOST_VARIABLES": " ".join(variables)} if self.container else variables
+
+    def shell(self, script: str, starts: bool = False) -> list[str]:
+        """The command that runs a script.  `starts`: the server's container, if it has one, is not running."""
+        return self.container.shell(script, "run" if starts else "exec") if self.container else ["sh", "-c", script]
 
     def spawn(self, argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
         environment = self.environment()
@@ -154,10 +172,10 @@ class Commands:
         return subprocess.Popen(argv, cwd=self.folder, env=environment, umask=0o022, **self.credentials, **options)
 
     def output(
-        self, command: str, deadline_s: float, stderr: IO[bytes] | int = subprocess.STDOUT
+        self, command: str, deadline_s: float, stderr: IO[bytes] | int = subprocess.STDOUT, starts: bool = False
     ) -> tuple[int, str | None]:
         """Run a short command.  Returns its exit code and its output, which is None if it is incomplete."""
-        argv = ["timeout", "-s", "KILL", f"{max(0.1, deadline_s):.3f}", "sh", "-c", command]
+        argv = ["timeout", "-s", "KILL", f"{max(0.1, deadline_s):.3f}", *self.shell(command, starts)]
         try:
             process = self.spawn(argv, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)
         except OSError:  # out of processes or memory, for example: the polling thread must survive
@@ -212,7 +230,7 @@ class Commands:
 
     def log_stored_state(self) -> None:
         """Log what the previous process of the server left on the disk."""
-        code, output = self.output(self.config["stored"], POLL_DEADLINE_S)
+        code, output = self.output(self.config["stored"], POLL_DEADLINE_S, starts=True)
         if code == 0 and output is not None:
             log_event(stored=output)
         else:
@@ -258,6 +276,15 @@ class Commands:
         argv = [sys.executable, "-B", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
         with open(os.path.join(directory, CLIENTS_LOG), "ab") as log:
             subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True).wait()
+
+
+def _container(base: str) -> Setup:
+    """Only a host with a container has that module."""
+    if TYPE_CHECKING or __package__:
+        from onethrone.harness.systems.container_on_host import Setup
+    else:
+        from container_on_host import Setup
+    return Setup(base)
 
 
 def log_event(**fields: Any) -> None:
@@ -351,7 +378,7 @@ def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[byt
         log_event(started=os.getpid(), held=held)  # first, or the server's first lines would belong to its predecessor
     for name in config.get("log_files", ()):
         commands.follow(name)
-    server = commands.spawn([*wrappers, "sh", "-c", config["start"]])
+    server = commands.spawn([*wrappers, *commands.shell(config["start"], starts=True)])
     mark_as_helper()
     for wanted, task in (
         (held, commands.wait_until_ready),

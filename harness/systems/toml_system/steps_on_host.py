@@ -61,11 +61,12 @@ class Attempt(NamedTuple):
 
 def attempt(commands: Commands, key: str, deadline: float) -> Attempt:
     """Run a command until it ends, the deadline passes or the server exits."""
-    argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}", "sh", "-c"]
+    argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}"]
+    argv += commands.shell(commands.config[key])
     with tempfile.TemporaryFile(dir=commands.base) as stdout, tempfile.TemporaryFile(dir=commands.base) as stderr:
         for file in (stdout, stderr):
             commands.chown(file.fileno())  # a command may open /dev/stderr again
-        process = commands.spawn([*argv, commands.config[key]], stdout=stdout, stderr=stderr, start_new_session=True)
+        process = commands.spawn(argv, stdout=stdout, stderr=stderr, start_new_session=True)
         while process.poll() is None and time.monotonic() < deadline and commands.server_runs():
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(CHECK_S)

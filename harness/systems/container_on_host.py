@@ -1,0 +1,622 @@
+"""Runs a server in its container with crun, and commands beside it.  Standard library only, Python 3.9.
+
+    python3 container_on_host.py run [ARGV]      starts the container, and ends as its process 1 does
+    python3 container_on_host.py exec ARGV       runs a command in it, like `docker exec`
+
+The model.  A container has its own files, processes and hostname, and the network of its host.  Its processes descend
+from this program, the *launcher*, so faults find them like those of any server (`nemesis.injector.families`).
+
+    container.json            what to run (`harness.systems.containers`)
+    programs/NAME/rootfs      the image, a read-only layer
+    container/data            what outlives a restart: the writable `layer`, and the `volumes`
+    container/fixed           the volumes that are read-only, or single files.  They are no data
+    container/status.json     for the injector (`nemesis.injector.container`)
+
+The rules:
+
+1.  Every mount is in a namespace of the launcher's own, so it is gone with the last process, however that ends.
+2.  The image is not trusted.  Its links are resolved inside it, and its devices do not work.
+3.  The container's output is a pipe, as in Docker, or `echo > /dev/stdout` would empty the log.  No fault reaches the
+    process that empties the pipe.  A terminal is passed on as it is.
+4.  A program that the image lacks gives the status 127, or 126.  Any other failure to start is ours.
+5.  A command of `exec` dies with its caller, and with the container.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import json
+import os
+import re
+import resource
+import signal
+import stat
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any, NoReturn
+
+PROGRAM, CONFIGURATION, FOLDER = "container_on_host.py", "container.json", "container"
+DATA_DIR = f"{FOLDER}/data"
+FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
+"""Docker's exit statuses for what did not start."""
+HOST_VARIABLES = "ONETHRONE_HOST_VARIABLES"
+"""The names of the variables that a shell on the host started with.  Those that it adds reach the container."""
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+LINKS_MAX = 40
+FILE_BYTES_MAX = 16 << 20
+"""Maximum number of bytes that are read of one of the image's files."""
+PREDECESSOR_S = 20.0
+"""Maximum seconds to wait for the end of the container's last start."""
+
+CAPABILITIES = [
+    f"CAP_{name}"
+    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
+    "SYS_CHROOT".split()
+]
+"""Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
+REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog userfaultfd".split()
+"""Of the system calls that Docker refuses, those that need no capability."""
+MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
+READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
+LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
+
+RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
+_CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER, _AF_VSOCK = 0x20000, 4, 1 << 14, 1 << 19, 36, 40
+
+
+class NotStarted(Exception):
+    """The message says why."""
+
+    def __init__(self, message: str, status: int = FAILED) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+# ---- the image's files -----------------------------------------------------------------------------------------------
+
+
+def resolve(root: str, path: str) -> str:
+    """Where `path` leads for a process whose root is `root`.  The result has no links, and need not exist."""
+    done: list[str] = []
+    pending, links = path.split("/")[::-1], 0
+    while pending:
+        name = pending.pop()
+        if name == "..":
+            done = done[:-1]
+        elif name not in ("", ".") and not os.path.islink(os.path.join(root, *done, name)):
+            done.append(name)
+        elif name not in ("", "."):
+            links += 1
+            if links > LINKS_MAX:
+                raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+            target = os.readlink(os.path.join(root, *done, name))
+            done = [] if target.startswith("/") else done
+            pending += target.split("/")[::-1]
+    return os.path.join(root, *done)
+
+
+def read(root: str, path: str) -> bytes:
+    """The content of a regular file below this root; empty if there is none."""
+    with contextlib.suppress(OSError):
+        if os.path.isfile(real := resolve(root, path)):
+            with open(real, "rb") as file:
+                return file.read(FILE_BYTES_MAX)
+    return b""
+
+
+def account(root: str, user: str) -> tuple[dict[str, Any], str]:
+    """The ids and the home of `USER[:GROUP]`, as Docker finds them.  Raises NotStarted."""
+
+    def table(path: str) -> list[list[str]]:
+        rows = [[*line.split(":"), *[""] * 6] for line in read(root, path).decode(errors="replace").splitlines()]
+        return [row for row in rows if row[2].isdecimal()]
+
+    def find(rows: list[list[str]], key: str, kind: str) -> list[str]:
+        row = next((row for row in rows if key in (row[0], row[2])), None)
+        if row is None and not key.isdecimal() and key != "root":
+            raise NotStarted(f"the image has no {kind} {key}", NOT_EXECUTABLE)
+        return row or ["", "", key if key.isdecimal() else "0", "", "", ""]
+
+    (name, _, group), groups = user.partition(":"), table("/etc/group")
+    row = find(table("/etc/passwd"), name or "0", "user")
+    gid = int(find(groups, group, "group")[2]) if group else int(row[3]) if row[3].isdecimal() else 0
+    others = [] if group or not row[0] else [int(one[2]) for one in groups if row[0] in one[3].split(",")]
+    return {"uid": int(row[2]), "gid": gid, "additionalGids": [gid, *others], "umask": 0o022}, row[5] or "/"
+
+
+def signal_number(name: str) -> int:
+    """The number of `SIGINT`, `int`, `2` or `SIGRTMIN+3`.  Raises NotStarted."""
+    base, _, offset = name.upper().removeprefix("SIG").partition("+")
+    try:
+        return (int(base) if base.isdecimal() else signal.Signals[f"SIG{base}"]) + int(offset or 0)
+    except (KeyError, ValueError):
+        raise NotStarted(f"there is no stop signal {name}", NOT_EXECUTABLE) from None
+
+
+# ---- what to run -----------------------------------------------------------------------------------------------------
+
+_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\$`]|\\.|\$(?!\())*"|(?<!\S)#[^\n]*""", re.DOTALL)
+_BEFORE_PROGRAM = r"(?:(?:exec|env|then|do|else|elif|if|while|until|!|\{|timeout +[\d.]+s?|\w+=[^\s;&|(`]*)[ \t]+)*"
+_PROGRAM = re.compile(rf"(?:^|[;&|(`\n])\s*{_BEFORE_PROGRAM}([\w./][\w./+-]*)(?![^\s;&|)`])")
+_BUILT_IN = ("cd", "echo", "false", "kill", "printf", "pwd", "test", "true")
+
+
+class Setup:
+    """A container's configuration, together with its image's.  `base` is the run's folder.  Raises OSError."""
+
+    def __init__(self, base: str) -> None:
+        self.base, self.folder = base, os.path.join(base, FOLDER)
+        self.config = _load(os.path.join(base, CONFIGURATION))
+        tree = os.path.realpath(os.path.join(base, "programs", self.config["name"]))
+        self.rootfs = os.path.join(tree, "rootfs")
+        self.image = _load(os.path.join(tree, "image.json"))
+        self.hostname = self.config["hostname"] or os.uname().nodename
+        of_image = dict(entry.partition("=")[::2] for entry in self.image.get("Env") or ())
+        self.environment = {"PATH": PATH, "HOSTNAME": self.hostname, **of_image, **self.config["environment"]}
+        self.cwd = os.path.join("/", self.config["working_dir"] or self.image.get("WorkingDir") or "")
+
+    def has(self, program: str) -> bool:
+        """Whether the image has this program."""
+        folders = [""] if "/" in program else self.environment["PATH"].split(":")
+        with contextlib.suppress(OSError):
+            return any(os.path.isfile(resolve(self.rootfs, os.path.join(self.cwd, at, program))) for at in folders)
+        return False
+
+    def is_entrypoint(self, program: str) -> bool:
+        """The image's own name stands for its entrypoint, unless one of its programs has that name."""
+        return program == self.config["name"] and not self.has(program)
+
+    def arguments(self, argv: Sequence[str]) -> list[str]:
+        """What process 1 executes."""
+        if argv and not self.is_entrypoint(argv[0]):
+            return list(argv)
+        entrypoint, command = self.config["entrypoint"], argv[1:] or self.config["command"]
+        if entrypoint is None:
+            entrypoint, command = self.image.get("Entrypoint"), self.image.get("Cmd") if command is None else command
+        return [*(() if entrypoint in (None, [""]) else entrypoint), *(command or ())]
+
+    def volumes(self) -> list[dict[str, Any]]:
+        """Its own and the image's, each after those that it lies in."""
+        of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
+        by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
+        return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
+
+    def shell(self, script: str, verb: str) -> list[str]:
+        """The command that runs a shell script, with the image's programs in the container.
+
+        The image's shell interprets it, unless there is none, or the script names a program that only the host has.
+        Then the host's shell does, and sends each of the image's programs into the container.
+        """
+        import shlex
+        import shutil
+
+        launch, bare = launcher(self.base, verb), _QUOTED.sub(_blanked, script)
+        if not script.strip():
+            return launch
+        words = [match for match in _PROGRAM.finditer(bare) if match[1] not in _BUILT_IN]
+        inside = [word for word in words if self.has(word[1]) or self.is_entrypoint(word[1])]
+        is_plain = not re.search(r"[;&|<>()*?~\n]", bare.strip()) and not re.search(r"[$`#]|\\\n", script)
+        if inside and is_plain and bare[: inside[0].start(1)].strip() in ("", "exec"):
+            return [*launch, *shlex.split(script[inside[0].start(1) :])]
+        on_host = any(self.is_entrypoint(word[1]) if word in inside else shutil.which(word[1]) for word in words)
+        if self.has("sh") and not on_host:
+            return [*launch, "sh", "-c", script]
+        for word in reversed(inside):
+            script = f"{script[: word.start(1)]}{shlex.join(launch)} {script[word.start(1) :]}"
+        return ["sh", "-c", script]
+
+
+def _blanked(quoted: re.Match[str]) -> str:
+    """A text of the same length, in which the shell would find no program."""
+    return (" " if quoted[0].startswith(("#", "\\\n")) else "%") * len(quoted[0])
+
+
+def _absolute(path: str) -> str:
+    return "/" + os.path.normpath(f"/{path}").lstrip("/")
+
+
+def _load(path: str) -> Any:
+    with open(path, encoding="utf-8") as file:
+        return json.load(file)
+
+
+def _save(path: str, value: object) -> None:
+    with open(f"{path}.new", "w", encoding="utf-8") as file:
+        json.dump(value, file)
+    os.replace(f"{path}.new", path)
+
+
+def launcher(base: str, verb: str) -> list[str]:
+    """This program with `run` or `exec`.  Python keeps the bytecode of a module, but not that of a script."""
+    code = "import sys; sys.path.insert(0, sys.argv[1]); import container_on_host as c; c.main(*sys.argv[1:])"
+    return ["python3", "-I", "-S", "-c", code, base, verb]
+
+
+def added_variables() -> dict[str, str]:
+    """What a shell on the host has set for the command."""
+    known = {*os.environ.get(HOST_VARIABLES, " ".join(os.environ)).split(), HOST_VARIABLES}
+    known |= {"PWD", "OLDPWD", "SHLVL", "_", "LC_CTYPE"}  # the shell and Python set these themselves
+    return {name: value for name, value in os.environ.items() if name not in known}
+
+
+# ---- processes and mounts --------------------------------------------------------------------------------------------
+
+
+def _libc(function: str, *arguments: Any) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) < 0:
+        raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")
+
+
+def _mount(kind: str, target: str, flags: int = 0, options: str = "") -> None:
+    _libc("mount", kind.encode(), os.fsencode(target), kind.encode(), ctypes.c_ulong(flags), os.fsencode(options))
+
+
+def keep_mounts_private() -> None:
+    """Rule 1.  crun also wants a tmpfs in place of the cgroups, which only the machine's root could use."""
+    _libc("unshare", _CLONE_NEWNS)
+    _mount("none", "/", _MS_REC | _MS_SLAVE)
+    _mount("tmpfs", "/sys/fs/cgroup")
+
+
+def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False) -> int:
+    """Start a program of the host, without our libfaketime.  `streams` says what replaces its descriptors."""
+    pid = os.fork()
+    if pid:
+        return pid
+    try:
+        for number, descriptor in streams.items():
+            os.dup2(descriptor, number)
+        if is_helper:
+            resource.setrlimit(RLIMIT_LOCKS, (HELPER_MARK, resource.getrlimit(RLIMIT_LOCKS)[1]))
+            os.setsid()
+        for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT):  # Python or the injector ignore
+            signal.signal(number, signal.SIG_DFL)
+        os.execvpe(argv[0], list(argv), {"PATH": f"{os.environ.get('PATH', '')}:{PATH}", "LC_ALL": "C"})
+    except OSError as error:
+        print(f"{argv[0]}: {error.strerror}", file=sys.stderr, flush=True)
+    finally:
+        os._exit(FAILED)
+
+
+def _wait(pid: int) -> int:
+    """The exit status, or minus the signal."""
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+def _identity(pid: int) -> list[int]:
+    with open(f"/proc/{pid}/stat", "rb") as file:
+        return [pid, int(file.read().rpartition(b")")[2].split()[19])]
+
+
+def _crun(folder: str, program: str = "crun") -> list[str]:
+    return [program, "--root", f"{folder}/crun", "--cgroup-manager", "disabled"]
+
+
+def _bind(source: str, target: str, *, read_only: bool) -> dict[str, Any]:
+    options = ["bind", "nodev", "ro" if read_only else "rw"]
+    return {"destination": target, "type": "bind", "source": source, "options": options}
+
+
+def _file_system(kind: str, target: str, *options: str) -> dict[str, Any]:
+    return {"destination": target, "type": kind, "source": kind, "options": ["nosuid", *options]}
+
+
+def _limits(wanted: dict[str, list[int]]) -> Iterator[dict[str, Any]]:
+    """Nobody in a lab can raise a hard limit, so a higher one becomes the highest that the host allows."""
+    for name, pair in {"nofile": [-1, -1], **wanted}.items():
+        if hasattr(resource, kind := f"RLIMIT_{name.upper()}"):
+            highest = resource.getrlimit(getattr(resource, kind))[1] % 2**64
+            soft, hard = (min(value % 2**64, highest) for value in pair)
+            yield {"type": kind, "soft": min(soft, hard), "hard": hard}
+
+
+# ---- one start of the container --------------------------------------------------------------------------------------
+
+
+class Launcher:
+    """Its methods raise NotStarted and OSError."""
+
+    def __init__(self, setup: Setup) -> None:
+        self._setup, self._folder = setup, setup.folder
+        self._root = f"{setup.folder}/root"
+        self._status: dict[str, Any] = {}
+        self._streams: dict[int, int] = {}
+
+    def run(self, argv: Sequence[str]) -> int:
+        """Returns the status of process 1, or minus its signal."""
+        self._await_predecessor()
+        relay = self._relay_output()
+        self._mount_root()
+        _save(f"{self._folder}/config.json", self._bundle(argv))
+        _libc("prctl", _PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        self._call("rm", "-rf", f"{self._folder}/crun")
+        self._crun("create", "--no-new-keyring", "--bundle", self._folder, "--pid-file", f"{self._folder}/pid")
+        pid = _load(f"{self._folder}/pid")
+        init = _identity(pid)
+        self._crun("start")
+        stop_signal = self._setup.config["stop_signal"] or self._setup.image.get("StopSignal") or "SIGTERM"
+        self._report(init=init, stop_signal=signal_number(stop_signal), path=os.environ.get("PATH", ""))
+        for descriptor in set(self._streams.values()):
+            os.close(descriptor)
+        status = _wait(pid)
+        if relay:
+            _wait(relay)
+        return status
+
+    def _report(self, **fields: Any) -> None:
+        self._status.update(fields)
+        _save(f"{self._folder}/status.json", self._status)
+
+    def _await_predecessor(self) -> None:
+        os.makedirs(self._root, exist_ok=True)
+        lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
+        while time.monotonic() < until:
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                self._report()
+                return
+            time.sleep(0.01)
+        raise NotStarted("it is running already; `start` can run only one of the image's programs at a time")
+
+    def _relay_output(self) -> int:
+        """Rule 3.  Returns the process that copies the output to our own, or 0."""
+        numbers = [number for number in (1, 2) if stat.S_ISREG(os.fstat(number).st_mode)]
+        if not numbers or not os.path.sameopenfile(numbers[0], numbers[-1]):
+            return 0
+        reading, writing = os.pipe()
+        os.fchmod(writing, 0o666)  # for whichever user opens /dev/stdout again
+        relay = _spawn(["cat"], {0: reading, 1: numbers[0]}, is_helper=True)
+        os.close(reading)
+        self._streams = dict.fromkeys(numbers, writing)
+        self._report(relay=_identity(relay))
+        return relay
+
+    def _call(self, *argv: str) -> None:
+        reading, writing = os.pipe()
+        pid = _spawn(argv, {2: writing})
+        os.close(writing)
+        with open(reading, errors="replace") as errors:
+            message = errors.read()
+        if _wait(pid):
+            raise NotStarted(message.partition("\n")[0] or f"{argv[0]} failed")
+
+    def _crun(self, *arguments: str) -> None:
+        """Its standard error is the container's, so its own errors go to a file."""
+        log = f"{self._folder}/crun.log"
+        open(log, "w").close()
+        options = ["--log", f"file:{log}", "--log-format", "json"]
+        if status := _wait(_spawn([*_crun(self._folder), *options, *arguments, "server"], self._streams)):
+            with open(log, errors="replace") as lines:
+                messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
+            message = messages[-1] if messages else f"crun ended with status {status}"
+            is_missing = "executable file" in message and "not found" in message
+            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
+
+    def _mount_root(self) -> None:
+        os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
+        for name in ("data/layer", "data/work", "data/volumes", "fixed"):
+            os.makedirs(name, exist_ok=True)
+        keep_mounts_private()
+        lower = re.sub(r"[,:\\]", r"\\\g<0>", self._setup.rootfs)
+        _mount("overlay", self._root, _MS_NODEV, f"lowerdir={lower},upperdir=data/layer,workdir=data/work,userxattr")
+
+    def _bundle(self, argv: Sequence[str]) -> dict[str, Any]:
+        """The `config.json` of the OCI runtime specification."""
+        setup, arguments = self._setup, self._setup.arguments(argv)
+        if not arguments:
+            raise NotStarted("the image has no command of its own, and none is given", NOT_FOUND)
+        user, home = account(self._root, setup.config["user"] or setup.image.get("User") or "")
+        environment = {"HOME": home, **setup.environment, **added_variables()}
+        mounts = [*self._usual_mounts(), *(self._volume(volume, user) for volume in setup.volumes())]
+        mounts += self._share_faketime(environment)
+        os.makedirs(resolve(self._root, setup.cwd), exist_ok=True)
+        low_ports = ["CAP_NET_BIND_SERVICE"]  # Docker opens them to every user
+        process = {
+            "args": arguments,
+            "env": [f"{name}={value}" for name, value in environment.items()],
+            "cwd": setup.cwd,
+            "user": user,
+            "rlimits": list(_limits(setup.config["ulimits"])),
+            "capabilities": {
+                **dict.fromkeys(("bounding", "effective", "permitted"), CAPABILITIES),
+                **dict.fromkeys(("inheritable", "ambient"), low_ports),
+            },
+        }
+        refused: list[dict[str, Any]] = [
+            {"names": REFUSED_CALLS},
+            {"names": ["socket"], "args": [{"index": 0, "value": _AF_VSOCK, "op": "SCMP_CMP_EQ"}]},
+        ]
+        linux = {
+            "namespaces": [{"type": kind} for kind in ("mount", "pid", "uts", "ipc")],
+            "maskedPaths": [*MASKED, "/sys/firmware"],
+            "readonlyPaths": READ_ONLY,
+            "seccomp": {
+                "defaultAction": "SCMP_ACT_ALLOW",
+                "flags": ["SECCOMP_FILTER_FLAG_SPEC_ALLOW"],
+                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in refused],
+            },
+        }
+        return {
+            "ociVersion": "1.0.2",
+            "root": {"path": self._root},
+            "hostname": setup.hostname,
+            "process": process,
+            "mounts": mounts,
+            "linux": linux,
+        }
+
+    def _usual_mounts(self) -> list[dict[str, Any]]:
+        with open("hostname", "w", encoding="utf-8") as file:
+            file.write(f"{self._setup.hostname}\n")
+        of_host = [path for path in ("/etc/hosts", "/etc/resolv.conf") if os.path.exists(path)]
+        return [
+            _file_system("proc", "/proc", "noexec", "nodev"),
+            _file_system("tmpfs", "/dev", "mode=755", "size=64m"),
+            _file_system("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
+            _file_system("tmpfs", "/dev/shm", "noexec", "nodev", "mode=1777", "size=64m"),
+            _file_system("sysfs", "/sys", "noexec", "nodev", "ro"),
+            _bind(f"{self._folder}/hostname", "/etc/hostname", read_only=True),
+            *(_bind(path, path, read_only=True) for path in of_host),
+        ]
+
+    def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
+        """The mount of a volume, which is created if it is not there: at the first start, and after a wipe."""
+        target, read_only = volume["target"], bool(volume.get("read_only"))
+        if volume.get("tmpfs"):
+            return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
+        source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
+        is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
+        name = target[1:].replace("%", "%25").replace("/", "%2F")[-200:]
+        own = f"{self._folder}/{'data/volumes' if is_data else 'fixed'}/{name}"
+        path = os.path.join(self._setup.base, volume.get("host_path") or own)
+        if not os.path.exists(path):
+            self._create(path, source or resolve(self._root, target), volume.get("attributes"), user)
+        return _bind(os.path.realpath(path), target, read_only=read_only)
+
+    def _create(self, path: str, source: str, attributes: dict[str, list[int]] | None, user: dict[str, Any]) -> None:
+        """Copy the source.  Of the user's files, `attributes` has the modes and owners; -1 is the container's user."""
+        partial = f"{path}.{os.uname().nodename}.tmp"
+        self._call("rm", "-rf", partial)
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        if os.path.exists(source) and (attributes is None or attributes):
+            self._call("cp", "-a", "--no-preserve=xattr", "--", source, partial)
+        else:
+            os.mkdir(partial, 0o755)
+        if attributes is not None:
+            self._call("chown", "-hR", f"{user['uid']}:{user['gid']}", partial)
+        for name, (mode, uid, gid) in (attributes or {}).items():
+            if os.path.exists(file := resolve(partial, name) if name != "." else partial):
+                with contextlib.suppress(OSError):  # a lab has only 65,536 ids
+                    os.chown(file, uid, gid)
+                os.chmod(file, mode)
+        try:
+            os.rename(partial, path)
+        except OSError:
+            if not os.path.exists(path):  # else another host was faster with a volume that they share
+                raise
+
+    def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
+        """Give the container our libfaketime, if we have it and its C library can load it.  Returns the mounts."""
+        library, clock = os.environ.get("LD_PRELOAD", ""), os.environ.get("FAKETIME_TIMESTAMP_FILE")
+        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS) if clock else b""
+        if not (clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+            return []
+        environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
+        environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
+        semaphore, memory = _libc_getenv("FAKETIME_SHARED").split()
+        shared = [f"/dev/shm/sem.{semaphore[1:]}", f"/dev/shm{memory}"]
+        environment["FAKETIME_SHARED"] = f"{semaphore} {memory}"
+        for path in shared:
+            os.chmod(path, 0o666)  # an entrypoint may change its user
+        folders = [os.path.dirname(clock)]
+        if os.path.isdir(site := f"{self._setup.base}/skewed-python"):  # see `lease.clocks_on_host`
+            environment["PYTHONPATH"] = ":".join(filter(None, (site, environment.get("PYTHONPATH"))))
+            folders.append(site)
+        return [
+            _bind(library, "/dev/libfaketime.so", read_only=True),
+            *(_bind(path, path, read_only=path in folders) for path in [*shared, *folders]),
+        ]
+
+
+def _libc_getenv(name: str) -> str:
+    """A variable that a library may have set since Python read them."""
+    getenv = ctypes.CDLL(None).getenv
+    getenv.restype = ctypes.c_char_p
+    return os.fsdecode(getenv(name.encode()) or b"")
+
+
+def run(base: str, argv: Sequence[str]) -> int:
+    """Start the container.  Rule 4."""
+    os.umask(0o022)
+    try:
+        return Launcher(Setup(base)).run(argv)
+    except (NotStarted, OSError, ValueError, TypeError, AttributeError) as error:  # an image.json may hold anything
+        status = error.status if isinstance(error, NotStarted) else FAILED
+        print(f"the container cannot be started: {error}", file=sys.stderr, flush=True)
+        if status == FAILED:
+            os.makedirs(os.path.join(base, FOLDER), exist_ok=True)
+            _save(os.path.join(base, FOLDER, "status.json"), {"failed": str(error)})
+        return status
+
+
+# ---- a command beside the server -------------------------------------------------------------------------------------
+
+
+def processes(base: str) -> list[int]:
+    """The processes in the container, as the host numbers them."""
+    pids = []
+    with contextlib.suppress(OSError, KeyError):
+        namespace = os.readlink(f"/proc/{_running(base)['init'][0]}/ns/pid")
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            with contextlib.suppress(OSError):
+                pids += [int(name)] * (os.readlink(f"/proc/{name}/ns/pid") == namespace)
+    return pids
+
+
+def _running(base: str) -> dict[str, Any]:
+    """The status of a container that runs.  Raises OSError and KeyError."""
+    status: dict[str, Any] = _load(os.path.join(base, FOLDER, "status.json"))
+    if _identity(status["init"][0]) != status["init"]:
+        raise ProcessLookupError
+    return status
+
+
+def execute(base: str, argv: Sequence[str]) -> int:
+    """Rule 5.  crun gives the command a session of its own, so a second process of ours waits for our death."""
+    try:
+        os.environ["PATH"] = _running(base)["path"]
+    except (OSError, KeyError):
+        print("the container is not running", file=sys.stderr)
+        return FAILED
+    caller, alive = os.pipe()
+    if watcher := os.fork():
+        return _wait(watcher)
+    os.close(alive)
+    os.setsid()
+    return _watch(os.path.join(base, FOLDER), argv, caller)
+
+
+def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
+    """We outlive crun, and crun the command: a container cannot end while one of its processes is not reaped."""
+    import select
+
+    keep_mounts_private()
+    process, pid_file = _load(f"{folder}/config.json")["process"], f"{folder}/crun/exec-{os.getpid()}"
+    variables = dict(entry.split("=", 1) for entry in process["env"] if not entry.startswith("FAKETIME"))
+    if variables.get("LD_PRELOAD", "").startswith("/dev/"):  # a fault skews the server's clock alone
+        variables["LD_PRELOAD"] = variables["LD_PRELOAD"].partition(" ")[2]
+    environment = [f"{name}={value}" for name, value in {**variables, **added_variables()}.items()]
+    _save(f"{pid_file}.json", {**process, "args": list(argv), "env": environment})
+    ended, on_signal = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(on_signal)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    options = ["--process", f"{pid_file}.json", "--pid-file", pid_file]
+    crun = _spawn([*_crun(folder), "exec", *options, "server"], {}, is_helper=True)
+    readable = select.select([ended, caller], [], [])[0]
+    while ended not in readable:
+        with contextlib.suppress(OSError, ValueError):
+            os.killpg(os.getpgid(_load(pid_file)), signal.SIGKILL)
+        readable = select.select([ended], [], [], 0.02)[0]
+    for path in (pid_file, f"{pid_file}.json"):
+        with contextlib.suppress(OSError):
+            os.unlink(path)
+    return _wait(crun)
+
+
+def main(base: str, verb: str, *argv: str) -> NoReturn:
+    status = {"run": run, "exec": execute}[verb](base, argv)
+    sys.stderr.flush()
+    if status < 0:  # die of the same signal
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        with contextlib.suppress(OSError):
+            signal.signal(-status, signal.SIG_DFL)
+        os.kill(os.getpid(), -status)
+    os._exit(status if status >= 0 else 128 - status)
+
+
+if __name__ == "__main__":
+    main(os.path.dirname(os.path.abspath(__file__)), *sys.argv[1:])
