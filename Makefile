@@ -28,7 +28,7 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
-ON_REQUEST := attach or benchmark or catalog or incidents or leases or long_journey or vms
+ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases or long_journey or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
@@ -104,6 +104,9 @@ attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody
 
 test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
 	$(PYTEST) -m catalog
+
+test-compose: $(TOOLS) host-packages test-packages ## Compose files and images, from the first run to a pack (30 minutes)
+	$(PYTEST) -m compose
 
 test-incidents: $(TOOLS) host-packages test-packages ## Imports of real runs' logs, and guessed schedules (30 minutes)
 	$(PYTEST) -m incidents
@@ -242,4 +245,5 @@ test-packages:
 		curl:curl ovsdb-tool:openvswitch-common redis-server:redis-server redis-sentinel:redis-sentinel \
 		/usr/lib/rabbitmq:rabbitmq-server \
 		pypy3:pypy3 sudo:sudo zsh:zsh fish:fish \
-		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd
+		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd \
+		skopeo:skopeo umoci:umoci docker-registry:docker-registry busybox:busybox-static etcdctl:etcd-client

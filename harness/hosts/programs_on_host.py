@@ -63,6 +63,7 @@ def unpack(store: str, archive: str, tree: str) -> None:
         if not os.path.isdir(f"{store}/{tree}"):
             import tarfile
 
+            os.mkdir(folder, 0o700)  # an image may have setuid files; the archive has the folder's final mode
             with tarfile.open(f"{store}/{archive}") as tar:
                 tar.extraction_filter = lambda member, _: member  # it comes from the controller, like this program
                 tar.extractall(folder, numeric_owner=True)

@@ -8,6 +8,8 @@ Packages contain the path at which they are installed.  So a tree is built for `
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import json
 import os
 import platform
@@ -18,7 +20,15 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.harness.common import progress, user_dirs
-from onethrone.harness.systems.program_cache import DEADLINE_S, Contents, Platform, UnavailableProgram, no_such_release
+from onethrone.harness.systems.program_cache import (
+    DEADLINE_S,
+    Contents,
+    Platform,
+    Tree,
+    UnavailableProgram,
+    cached,
+    no_such_release,
+)
 
 CHANNEL = "https://conda.anaconda.org/conda-forge"
 MIRROR_VARIABLE = "ONETHRONE_CONDA_FORGE"
@@ -34,6 +44,12 @@ def channel() -> str:
 def list_releases(package: str) -> tuple[str, ...]:
     """Every version for Linux on this machine's architecture, oldest first.  Raises UnavailableProgram."""
     return tuple(_solver(f"the list of releases of {package}", package, platform.machine())["releases"])
+
+
+def fetched(package: str, version: str, host: Platform) -> contextlib.AbstractContextManager[Tree]:
+    """The tree that `install` fills, from the cache."""
+    request = ["conda", channel(), package, version, host.machine, host.glibc]
+    return cached(package, request, functools.partial(install, package, version, host))
 
 
 def install(package: str, version: str, host: Platform, folder: Path) -> Contents:

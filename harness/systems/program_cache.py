@@ -4,6 +4,7 @@
         trees/mongodb-3f9a1c2e5b7d0a41/            a tree, named after its hash; it never changes
         archives/mongodb-3f9a1c2e5b7d0a41          the tree as tar.gz, once a host has needed it
         requests/9c0e...                           which tree answered a request, so that nothing is resolved twice
+        tags/51b7...                               the digest that an image's tag last had
 
 The rules:
 
@@ -11,6 +12,7 @@ The rules:
 2.  Above CACHE_BYTES_MAX, the least recently used trees are removed, but never one that a run is using.
 3.  Every user can read a tree, because servers do not run as its owner.  The folder above `trees` keeps out the other
     users of this machine.
+4.  The tree of an image keeps the image's owners and modes instead.  Only root, or the root of a lab, can walk it.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ import hashlib
 import json
 import os
 import re
-import shutil
+import subprocess
 import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -32,6 +34,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files, progress, user_dirs
+from onethrone.harness.common.user_namespace import as_root
 
 CACHE_BYTES_MAX = 5 << 30
 DEADLINE_S = 900
@@ -56,10 +59,11 @@ class Platform(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """What a builder has put into its folder."""
+    """What a builder has put into its folder.  If the owners of its files matter, the builder measures it, in bytes."""
 
     version: str
     sha256: str
+    size_with_owners: int | None = None
 
 
 class Tree(msgspec.Struct, frozen=True):
@@ -69,6 +73,7 @@ class Tree(msgspec.Struct, frozen=True):
     version: str
     sha256: str
     size: int
+    has_owners: bool = False
 
     @property
     def path(self) -> Path:
@@ -94,29 +99,63 @@ def cached(package: str, request: Sequence[str], build: Callable[[Path], Content
     """
     key = hashlib.sha256(json.dumps(list(request)).encode()).hexdigest()[:32]
     with contextlib.ExitStack() as stack:
-        try:
-            with locked(_folder("building") / key, package):
-                tree = _use(key, stack) or _build(key, package, build, stack)
-        except OSError as error:
-            raise UsageError(f"{package} cannot be saved in {_root()}: {error.strerror or error}") from None
+        with workspace(key, package):
+            tree = _use(key, stack) or _build(key, package, build, stack)
         yield tree
+
+
+@contextlib.contextmanager
+def workspace(key: str, subject: str) -> Iterator[Path]:
+    """An empty folder in the cache, for one process at a time.  An OSError of the block becomes a UsageError."""
+    try:
+        with locked(subfolder("building") / key, subject):
+            yield subfolder("building") / key
+    except OSError as error:
+        raise UsageError(f"{subject} cannot be saved in {_root()}: {error.strerror or error}") from None
 
 
 def archive(tree: Tree) -> Path:
     """The tree as a tar.gz file, for hosts that do not see the cache.  Raises UsageError."""
     try:
-        path, scratch = _folder("archives") / tree.name, _folder("building") / tree.name
+        path, scratch = subfolder("archives") / tree.name, subfolder("building") / tree.name
         with locked(scratch, tree.name):
             if not path.exists():
-                with (
-                    progress.working(f"packing {tree.name}"),
-                    tarfile.open(scratch / "tar", "w:gz", compresslevel=1) as tar,
-                ):
-                    tar.add(tree.path, ".", filter=_owned_by_root)
+                with progress.working(f"packing {tree.name}"):
+                    _pack(tree, scratch / "tar")
                 os.replace(scratch / "tar", path)
     except OSError as error:
         raise UsageError(f"{tree.name} cannot be packed in {_root()}: {error.strerror or error}") from None
     return path
+
+
+def _pack(tree: Tree, path: Path) -> None:
+    if tree.has_owners:
+        options = ["--create", "--numeric-owner", "--use-compress-program=gzip -1", "--force-local"]
+        if failure := _failure_of(as_root("tar", *options, f"--file={path}", f"--directory={tree.path}", ".")):
+            raise OSError(failure)
+    else:
+        with tarfile.open(path, "w:gz", compresslevel=1) as tar:
+            tar.add(tree.path, ".", filter=_owned_by_root)
+
+
+def _failure_of(command: Sequence[str]) -> str:
+    """The last line of a command that fails, or else ""."""
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=DEADLINE_S, check=False)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return str(error)
+    last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    return (last_line or f"exit status {done.returncode}") if done.returncode else ""
+
+
+def _delete(folder: Path) -> None:
+    """Remove as much of a folder as we can.  An image's files may be nested deeply, and belong to subordinate ids."""
+    try:
+        folder.rmdir()
+    except OSError:
+        command = ["rm", "-rf", "--", str(folder)]
+        if _failure_of(command) and not _failure_of(["unshare", "--user", "true"]):  # see `require_user_namespace`
+            _failure_of(as_root(*command))
 
 
 def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -135,7 +174,7 @@ def locked(scratch: Path, subject: str) -> Iterator[None]:
                 if time.monotonic() > deadline:
                     raise UsageError(f"another process has been fetching {subject} for {2 * DEADLINE_S} s")
                 time.sleep(0.05)
-        stack.callback(shutil.rmtree, scratch, ignore_errors=True)
+        stack.callback(_delete, scratch)
         yield
 
 
@@ -146,7 +185,7 @@ def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
         if not _lock(folder, fcntl.LOCK_EX, attempt):
             return False
         if any(folder.iterdir()):  # its last owner was killed
-            shutil.rmtree(folder)
+            _delete(folder)
             return False
         stack.push(attempt.pop_all())
     return True
@@ -168,14 +207,15 @@ def _root() -> Path:
     return user_dirs.programs().parent
 
 
-def _folder(name: str) -> Path:
+def subfolder(name: str) -> Path:
+    """One of the cache's own folders.  Raises OSError."""
     _root().mkdir(0o700, parents=True, exist_ok=True)
     (_root() / name).mkdir(exist_ok=True)
     return _root() / name
 
 
 def _use(key: str, stack: contextlib.ExitStack) -> Tree | None:
-    request = _folder("requests") / key
+    request = subfolder("requests") / key
     tree = files.read_record(request, Tree)
     if tree is None or not _lock(tree.path, fcntl.LOCK_SH, stack):
         return None
@@ -184,14 +224,15 @@ def _use(key: str, stack: contextlib.ExitStack) -> Tree | None:
 
 
 def _build(key: str, package: str, build: Callable[[Path], Contents], stack: contextlib.ExitStack) -> Tree:
-    folder = _folder("building") / key / "tree"
-    version, sha256 = build(folder)
-    tree = Tree(tree_name(package, sha256), version, sha256, _open_to_all(folder))
-    _folder("trees").chmod(0o755)
+    folder = subfolder("building") / key / "tree"
+    version, sha256, size_with_owners = build(folder)
+    size = _open_to_all(folder) if size_with_owners is None else size_with_owners
+    tree = Tree(tree_name(package, sha256), version, sha256, size, has_owners=size_with_owners is not None)
+    subfolder("trees").chmod(0o755)
     if not _lock(tree.path, fcntl.LOCK_SH, stack):  # another request may have led to the same tree
         _lock(folder, fcntl.LOCK_SH, stack)
         folder.rename(tree.path)
-    files.write_atomically(_folder("requests") / key, msgspec.json.encode(tree))
+    files.write_atomically(subfolder("requests") / key, msgspec.json.encode(tree))
     _prune()
     return tree
 
@@ -209,13 +250,13 @@ def _open_to_all(folder: Path) -> int:
 
 def _prune() -> None:
     """Remove what killed processes left, and the trees that exceed the cache's size."""
-    for scratch in _folder("building").iterdir():
+    for scratch in subfolder("building").iterdir():
         with contextlib.ExitStack() as stack:
             if _lock(scratch, fcntl.LOCK_EX, stack):
-                shutil.rmtree(scratch, ignore_errors=True)
+                _delete(scratch)
     sizes: dict[str, int] = {}
     with contextlib.suppress(FileNotFoundError):  # another process is pruning, too
-        for request in sorted(_folder("requests").glob("[!.]*"), key=os.path.getmtime, reverse=True):
+        for request in sorted(subfolder("requests").glob("[!.]*"), key=os.path.getmtime, reverse=True):
             if (tree := files.read_record(request, Tree)) is not None and tree.name not in sizes:
                 sizes[tree.name] = tree.size
                 if sum(sizes.values()) > CACHE_BYTES_MAX:
@@ -227,9 +268,9 @@ def _prune() -> None:
 def _remove(tree: Tree) -> None:
     with contextlib.ExitStack() as stack:
         if _lock(tree.path, fcntl.LOCK_EX, stack):
-            (_folder("archives") / tree.name).unlink(missing_ok=True)
+            (subfolder("archives") / tree.name).unlink(missing_ok=True)
             # Renamed first: half a tree must never pass for a whole one.
-            shutil.rmtree(tree.path.rename(files.temporary_path(_folder("building") / tree.name)), ignore_errors=True)
+            _delete(tree.path.rename(files.temporary_path(subfolder("building") / tree.name)))
 
 
 def digest(folder: Path, paths: Iterable[Path]) -> str:

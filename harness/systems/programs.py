@@ -15,10 +15,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness.systems import conda, pypi, uploads
+from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.program_cache import Platform, Tree, UnavailableProgram, cached
 
-SOURCES = ("conda", "pypi", "upload", "debian")
+SOURCES = ("conda", "pypi", "upload", "image", "debian")
 _NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)
 _REQUIREMENT = re.compile(r"\w[\w.-]{0,99}(\[[\w.,-]{1,99}\])?", re.ASCII)
 _VERSION = re.compile(r"\w[\w.!+-]{0,39}", re.ASCII)
@@ -35,6 +36,8 @@ def problems(program: Program) -> Iterator[str]:
             yield f"{source} needs the name of a package, not {package!r}"
     if program.version and not _VERSION.fullmatch(program.version):
         yield f"version needs one release, such as 1.2.3, not {program.version!r}"
+    if program.image:
+        yield from images.problems(program.image)
     if "\0" in program.upload + program.name:
         yield "a path cannot contain a null character"
 
@@ -47,8 +50,9 @@ def fetched(program: Program, host: Platform) -> contextlib.AbstractContextManag
     for problem in problems(program):
         raise UnavailableProgram(problem, where=program.name)
     if program.conda:
-        request = ["conda", conda.channel(), program.conda, program.version, host.machine, host.glibc]
-        return cached(program.conda, request, functools.partial(conda.install, program.conda, program.version, host))
+        return conda.fetched(program.conda, program.version, host)
+    if program.image:
+        return images.fetched(program.image, host.machine)
     if program.pypi:
         request = ["pypi", program.pypi, program.version, *host]
         return cached(program.pypi, request, functools.partial(pypi.install, program.pypi, program.version, host))

@@ -31,9 +31,10 @@ from pathlib import Path
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import user_dirs
 from onethrone.harness.common.progress import working
+from onethrone.harness.common.user_namespace import as_root
 from onethrone.harness.hosts.provision import restrictions
 from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
-from onethrone.harness.hosts.provision.linux import PATH, as_root
+from onethrone.harness.hosts.provision.linux import PATH
 
 RELEASES = ("bookworm", "trixie")
 """Of Debian: 12 and 13.  The first is the default."""

@@ -29,6 +29,7 @@ from typing import IO, Any
 import onethrone
 from onethrone.harness import HarnessError, Message, Option, UsageError
 from onethrone.harness.common.progress import working
+from onethrone.harness.common.user_namespace import as_root
 from onethrone.harness.hosts.provision import lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
@@ -39,7 +40,7 @@ from onethrone.harness.hosts.provision.interface import (
     RunningHosts,
     parse_count,
 )
-from onethrone.harness.hosts.provision.linux import PATH, as_root
+from onethrone.harness.hosts.provision.linux import PATH
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0

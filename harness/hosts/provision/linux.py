@@ -108,8 +108,3 @@ def report_ready(report: socket.socket, name: str, pid: int) -> None:
 def hold(image: str) -> None:
     """Lock an image, until this process ends, against whoever wants to remove it (`images.Image.remove`)."""
     fcntl.flock(os.open(image, os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
-
-
-def as_root(*command: str) -> list[str]:
-    """The command that runs `command` as root.  An ordinary user's files are then root's."""
-    return [*(() if os.geteuid() == 0 else ("unshare", "--user", "--map-root-user", "--map-auto", "--")), *command]

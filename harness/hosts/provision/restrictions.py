@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-import pwd
 import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError, joined
-from onethrone.harness.hosts.provision.linux import PATH, as_root
+from onethrone.harness.common.user_namespace import as_root, missing_ids
+from onethrone.harness.hosts.provision.linux import PATH
 
 PROBE_DEADLINE_S = 30.0
 _CAP_SYS_ADMIN = 21
@@ -72,21 +72,8 @@ def _restrictions(is_root: bool) -> Iterator[str]:
         yield "A seccomp filter or a missing CAP_SYS_ADMIN may forbid them. In Docker, use --privileged."
     if not is_root and status.get("NoNewPrivs") == "1":
         yield "This process has no_new_privs, so newuidmap cannot work. Start its container or service without that."
-    user = _user_name()
-    if not is_root and not all(_has_sub_ids(file, user) for file in ("/etc/subuid", "/etc/subgid")):
-        ranges = "--add-subuids 100000-165535 --add-subgids 100000-165535"
-        yield f"{user} has no ids in /etc/subuid or /etc/subgid. To add them, run: sudo usermod {ranges} {user}"
-
-
-def _user_name() -> str:
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())
-
-
-def _has_sub_ids(file: str, user: str) -> bool:
-    return any(line.split(":")[0] in (user, str(os.geteuid())) for line in _read(file).splitlines())
+    if remedy := missing_ids():
+        yield remedy
 
 
 def _read(file: str) -> str:

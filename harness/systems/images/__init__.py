@@ -1,0 +1,8 @@
+"""Images of containers, as trees in the cache of programs.  `sources.fetched` is the way in.
+
+    trees/etcd-3f9a1c2e5b7d0a41/
+        rootfs/         the files, with the owners that they have in a lab; the lower layer of each container
+        image.json      {"digest": "sha256:3f9a...", "architecture": "amd64", "config": {"Entrypoint": [...], ...}}
+
+The tree's hash is the image's id, which is the hash of its configuration and so covers every layer.
+"""

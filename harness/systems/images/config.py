@@ -1,0 +1,80 @@
+"""The file `image.json` of an image's tree: the part of the image's configuration that says how to run it.
+
+The keys are Docker's.  The values come from whoever made the image, so their types are checked, and each path is made
+absolute and free of `..`.  A path may still lead through the image's links, and has to be resolved inside `rootfs`.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Annotated, Any
+
+import msgspec
+
+from onethrone.harness.common import files
+from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
+
+FILE = "image.json"
+Text = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*\Z")]
+Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
+
+
+class Healthcheck(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """`test` begins with CMD, CMD-SHELL or NONE.  Times are in nanoseconds, and 0 stands for Docker's default."""
+
+    test: list[Text] | None = None
+    interval: Count = 0
+    timeout: Count = 0
+    start_period: Count = 0
+    retries: Count = 0
+
+
+class Config(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """What a Dockerfile sets.  The keys of `exposed_ports` are such as "2379/tcp"."""
+
+    entrypoint: list[Text] | None = None
+    cmd: list[Text] | None = None
+    env: list[Text] | None = None
+    user: Text = ""
+    working_dir: Text = ""
+    volumes: dict[Text, Any] | None = None
+    exposed_ports: dict[Text, Any] | None = None
+    stop_signal: Text = ""
+    shell: list[Text] | None = None
+    healthcheck: Healthcheck | None = None
+    labels: dict[str, str] | None = None
+
+
+class Image(msgspec.Struct, frozen=True):
+    """`digest` is the image's id, as in "sha256:3f9a..."."""
+
+    digest: str = ""
+    os: str = ""
+    architecture: str = ""
+    config: Config = Config()
+
+
+def decode(text: bytes, digest: str) -> Image:
+    """An image's own configuration, made safe.  Raises msgspec.DecodeError."""
+    document = msgspec.json.decode(text, type=dict[str, Any])
+    settings = document.get("config") or {}
+    if isinstance(settings, dict):  # Docker writes null for what is not set
+        settings = {key: value for key, value in settings.items() if value is not None}
+    image = msgspec.convert(document | {"digest": digest, "config": settings}, Image)
+    config = msgspec.structs.replace(
+        image.config,
+        working_dir=image.config.working_dir and _absolute(image.config.working_dir),
+        volumes={path: {} for path in map(_absolute, image.config.volumes or ()) if path != "/"} or None,
+    )
+    return msgspec.structs.replace(image, config=config)
+
+
+def _absolute(path: str) -> str:
+    return posixpath.normpath("/" + path.lstrip("/"))
+
+
+def read(tree: Tree) -> Image:
+    """The configuration of a fetched image.  Raises UnavailableProgram."""
+    if (image := files.read_record(tree.path / FILE, Image)) is None:
+        raise UnavailableProgram(f"{tree.path / FILE} is damaged", remedy=f"Move {tree.path} away, and try again.")
+    return image

@@ -1,0 +1,117 @@
+"""Images in a registry, with the user's login.
+
+skopeo finds the logins of `docker login` and `podman login` by itself, with one exception: Docker's `credsStore`.  So
+we ask Docker's credential helpers, and hand their answer to skopeo in memory.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import json
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from onethrone.harness.common import files
+from onethrone.harness.systems.images import unpacking
+from onethrone.harness.systems.images.reference import DOCKER_HUB, Reference
+from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
+from onethrone.harness.systems.program_cache import Contents, UnavailableProgram
+
+HELPER_DEADLINE_S = 60
+
+
+class _DockerConfig(msgspec.Struct, rename="camel"):
+    creds_store: str = ""
+    cred_helpers: dict[str, str] = {}
+
+
+class _Login(msgspec.Struct, rename="pascal"):
+    username: str
+    secret: str
+
+
+def digest_of(space: Workspace, reference: Reference, machine: str, at_most_s: float) -> str:
+    """The digest that a tag has now.  Raises UnavailableProgram and OSError."""
+    with _source(space, reference, machine) as source:
+        return f"sha256:{hashlib.sha256(unpacking.inspect(space, source, machine, at_most_s=at_most_s)).hexdigest()}"
+
+
+def pull(space: Workspace, reference: Reference, machine: str, tree: Path) -> Contents:
+    """Fill the new folder `tree` with the image that has the reference's digest.  Raises as `digest_of` does."""
+    with _source(space, reference, machine) as source:
+        return unpacking.unpack(space, source, machine, tree)._replace(version=reference.digest)
+
+
+@contextlib.contextmanager
+def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[unpacking.Source]:
+    options = ["tls-verify=false"] if reference.is_on_loopback else []
+    with open(os.memfd_create("login"), "w") as file:
+        if login := _login_from_helper(reference.registry):
+            json.dump({"auths": {reference.registry: login}}, file)
+            file.flush()
+            options.append(f"authfile=/proc/self/fd/{file.fileno()}")
+        try:
+            yield unpacking.Source(f"docker://{reference}", options, _environment(space), [file.fileno()])
+        except ToolFailed as error:
+            raise _explained(space.subject, reference, machine, unpacking.reason(error)) from None
+
+
+def _environment(space: Workspace) -> dict[str, str]:
+    """Without XDG_RUNTIME_DIR, skopeo looks for a login in a folder that only root may read, and gives up."""
+    if os.geteuid() == 0 or os.environ.get("XDG_RUNTIME_DIR"):
+        return {}
+    podmans = (f"/run/user/{os.geteuid()}", f"/tmp/podman-run-{os.geteuid()}")
+    own = (folder for folder in podmans if os.path.isdir(folder) and os.lstat(folder).st_uid == os.geteuid())
+    return {"XDG_RUNTIME_DIR": next(own, str(space.folder))}
+
+
+def _login_from_helper(registry: str) -> dict[str, str]:
+    """The entry of an auth file; empty if Docker has no helper, or the helper has no login."""
+    folder = os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker")
+    docker = files.read_record(Path(folder, "config.json"), _DockerConfig) or _DockerConfig()
+    server = "https://index.docker.io/v1/" if registry == DOCKER_HUB else registry
+    if not (helper := docker.cred_helpers.get(server, docker.creds_store)):
+        return {}
+    try:
+        command = [f"docker-credential-{helper}", "get"]
+        answer = subprocess.run(
+            command, input=server.encode(), capture_output=True, timeout=HELPER_DEADLINE_S, check=True
+        )
+        login = msgspec.json.decode(answer.stdout, type=_Login)
+    except (OSError, subprocess.SubprocessError, ValueError, msgspec.DecodeError):
+        return {}
+    if login.username == "<token>":
+        return {"auth": base64.b64encode(b"<token>:").decode(), "identitytoken": login.secret}
+    return {"auth": base64.b64encode(f"{login.username}:{login.secret}".encode()).decode()} if login.secret else {}
+
+
+def _explained(subject: str, reference: Reference, machine: str, reason: str) -> UnavailableProgram:
+    """skopeo has one exit code for all failures, so only its words tell them apart."""
+    registry = reference.registry
+    words = reason.replace(reference.repository, "", 2) if len(reference.repository) > 5 else reason
+    build = f"If you build the image yourself, run: docker build --tag {subject} FOLDER"
+    if "no image found" in words:
+        return unpacking.wrong_platform(subject, machine)
+    if re.search(r"toomanyrequests|too many requests", words, re.IGNORECASE):
+        problem, remedy = f"{registry} limits your pulls", f"Wait, or run: docker login {registry}"
+    elif re.search(r"unauthorized|denied:|authentication required|invalid username|forbidden", words, re.IGNORECASE):
+        problem = f"{registry} needs a valid login, or has no such image"
+        remedy = f"Check the name, and run: docker login {registry} (or podman login)\n  {build}"
+    elif re.search(r"(manifest|name) unknown|not known to registry|not found|\b404\b", words, re.IGNORECASE):
+        problem, remedy = f"{registry} has no such image", f"Check the name and the tag. {build}"
+    elif re.search(r"x509|HTTP response to HTTPS", words):
+        problem = f"{registry} has no certificate that this machine trusts"
+        remedy = f"Put that of its authority in ~/.config/containers/certs.d/{registry}/ca.crt."
+    elif re.search(r"pinging|dial tcp|timeout|connection re", words):
+        problem = f"{registry} is out of reach ({reason.rpartition(': ')[2]})"
+        remedy = f"Check your network and HTTPS_PROXY, or load the image into Docker or podman.\n  {build}"
+    else:
+        problem, remedy = reason, ""
+    return UnavailableProgram(f"the image {subject} cannot be pulled: {problem}", remedy=remedy)

@@ -1,0 +1,148 @@
+"""Finds an image, and keeps it in the cache of programs.
+
+    with fetched("quay.io/coreos/etcd:v3.5.21", "x86_64") as tree:
+        tree.path / "rootfs", config.read(tree).config.entrypoint
+
+The first of these that applies is the image's source:
+
+1.  An absolute path is an archive.
+2.  The store of Docker, and then that of podman, if it has the name for the hosts' platform.
+3.  The registry.
+
+A name can move, so each call asks the source which image has it now.  Only an image that is new to the cache is copied.
+If a registry gives no answer, the tag keeps the digest that it last had.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from onethrone.harness.common import files, progress
+from onethrone.harness.systems import program_cache
+from onethrone.harness.systems.images import reference, registry, unpacking
+from onethrone.harness.systems.images.reference import Reference
+from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
+from onethrone.harness.systems.program_cache import DEADLINE_S, Contents, Tree, UnavailableProgram
+
+ANSWER_S = 60
+"""Maximum seconds for a store or a registry to say which image has a name."""
+REFRESH_S = 10
+"""The same for a tag whose last digest we know."""
+DOCKER_HUB_REFRESH_S = 3600
+"""Seconds between two questions to Docker Hub about a tag.  It counts each as a pull, and a campaign has many runs."""
+_PODMAN_STORES = ("~/.local/share/containers/storage", "~/.config/containers/storage.conf")
+
+Fetched = contextlib.AbstractContextManager[Tree]
+
+
+def problems(image: str) -> Iterator[str]:
+    """What is wrong with the name of an image."""
+    if "\0" in image or not (image.startswith("/") or reference.parse(image)):
+        yield f"image needs a name such as quay.io/coreos/etcd:v3.5.21, or the path of an archive, not {image!r}"
+
+
+def fetched(image: str, machine: str) -> Fetched:
+    """The tree of an image for hosts with this `uname -m`.  It stays in the cache while the block lasts.
+
+    Raises UnavailableProgram, and UsageError if the cache cannot be written.
+    """
+    for problem in problems(image):
+        raise UnavailableProgram(problem)
+    if (name := reference.parse(image)) is None:
+        return _from_archive(Path(image), machine)
+    for engine in _engines():
+        if image_id := _id_in_store(engine, image, machine):
+            return _from_store(engine, image, image_id, machine)
+    return _from_registry(image, name, machine)
+
+
+def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Workspace, Path], Contents]) -> Fetched:
+    def build(tree: Path) -> Contents:
+        space = Workspace(tree.parent, image)
+        unpacking.require_root(space)
+        progress.current().log(f"fetching the image {image}{origin}")
+        with progress.working(f"fetching the image {image}", at_most_s=DEADLINE_S):
+            return fill(space, tree)
+
+    label = re.search(r"[A-Za-z0-9][\w-]{0,39}", image.rpartition("/")[2], re.ASCII)
+    return program_cache.cached(label[0] if label else "image", ["image", *request], build)
+
+
+def _from_archive(path: Path, machine: str) -> Fetched:
+    if not os.path.isfile(path):
+        raise UnavailableProgram(
+            f"there is no archive of an image at {path}", remedy=f"To make one, run: docker save --output {path} IMAGE"
+        )
+    status = path.stat()
+    request = [str(path), f"{status.st_ino} {status.st_size} {status.st_ctime_ns}", machine]
+    return _cached(str(path), "", request, lambda space, tree: unpacking.from_archive(space, path, machine, tree))
+
+
+def _engines() -> Iterator[str]:
+    """Those that may have a store.  podman would create one, and leave a process behind."""
+    if shutil.which("docker"):
+        yield "docker"
+    stores = [*map(os.path.expanduser, _PODMAN_STORES), os.environ.get("CONTAINERS_STORAGE_CONF", "")]
+    stores += [f"{os.environ.get('XDG_DATA_HOME', '/nowhere')}/containers/storage"]
+    if shutil.which("podman") and (os.geteuid() == 0 or any(map(os.path.exists, stores))):
+        yield "podman"
+
+
+def _id_in_store(engine: str, image: str, machine: str) -> str:
+    """The id of the image, or "" if the store lacks it, has it for another platform, or does not answer."""
+    command = [engine, "image", "inspect", "--format", "{{.Id}} {{.Architecture}}", image]
+    try:
+        answer = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ANSWER_S, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    match = re.fullmatch(r"(?:sha256:)?([0-9a-f]{64}) (\w+)\s*", answer.stdout.decode(errors="replace"))
+    return match[1] if match and match[2] == unpacking.architecture_of(machine) else ""
+
+
+def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched:
+    # Through the engine's own command: skopeo knows nothing of Docker's contexts, and old ones speak too old an API.
+    def fill(space: Workspace, tree: Path) -> Contents:
+        try:
+            space.run(engine, "image", "save", "--output", "saved", image_id, environment={"TMPDIR": str(space.folder)})
+        except ToolFailed as error:
+            raise UnavailableProgram(f"{engine} cannot save the image {image}: {unpacking.reason(error)}") from None
+        return unpacking.from_archive(space, space.folder / "saved", machine, tree)
+
+    return _cached(image, f" from {engine}", [engine, image_id], fill)
+
+
+@contextlib.contextmanager
+def _from_registry(image: str, name: Reference, machine: str) -> Iterator[Tree]:
+    pinned = name.at(name.digest or _digest_of_tag(image, name, machine))
+    request = [pinned.digest, machine]
+    with _cached(image, "", request, lambda space, tree: registry.pull(space, pinned, machine, tree)) as tree:
+        yield tree
+
+
+def _digest_of_tag(image: str, name: Reference, machine: str) -> str:
+    key = hashlib.sha256(str(name).encode()).hexdigest()[:32]
+    with program_cache.workspace(f"tag-{key}", image) as folder:
+        record = program_cache.subfolder("tags") / key
+        last = files.read_record(record, str) or ""
+        if last and name.registry == reference.DOCKER_HUB:
+            if 0 <= time.time() - record.stat().st_mtime < DOCKER_HUB_REFRESH_S:
+                return last
+            record.touch()
+        try:
+            with progress.working(f"asking {name.registry} for {image}"):
+                digest = registry.digest_of(Workspace(folder, image), name, machine, REFRESH_S if last else ANSWER_S)
+        except UnavailableProgram:
+            if not last:
+                raise
+            progress.current().log(f"{name.registry} did not confirm {image}, so it stays {last[:19]}")
+            return last
+        files.write_atomically(record, f'"{digest}"'.encode())
+        return digest

@@ -1,0 +1,167 @@
+"""Turns an image into a tree.  skopeo copies and verifies its layers, and umoci unpacks them as the root of a lab.
+
+Why a hostile image harms nothing:
+
+1.  umoci resolves every path, link and whiteout of a layer inside `rootfs`.
+2.  Only the tree's owner can enter it, so no other user can run its setuid files.  Its device nodes are removed.
+3.  The `Workspace` bounds size, files and time.
+4.  We never open a file below `rootfs`.  `du`, `find`, `tar` and `rm` walk it, and they follow no links.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness.common import user_namespace
+from onethrone.harness.systems import tools
+from onethrone.harness.systems.images import config
+from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
+from onethrone.harness.systems.program_cache import DEADLINE_S, Contents, UnavailableProgram
+
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
+"""Go's names, by `uname -m`, where they differ."""
+_ALSO_RUNS = {"amd64": "386", "arm64": "arm"}
+_POLICIES = ("~/.config/containers/policy.json", "/etc/containers/policy.json")
+_LAYOUT = "layout:image"
+
+
+class Source(NamedTuple):
+    """An image as skopeo names it, with the options, variables and open files that skopeo needs to read it."""
+
+    name: str
+    options: Sequence[str] = ()
+    environment: Mapping[str, str] | None = None
+    descriptors: Sequence[int] = ()
+
+
+class _Layers(msgspec.Struct):
+    diff_ids: list[str] | None = None
+
+
+class _WithLayers(msgspec.Struct):
+    rootfs: _Layers
+
+
+def architecture_of(machine: str) -> str:
+    return _ARCHITECTURES.get(machine, machine)
+
+
+def inspect(space: Workspace, source: Source, machine: str, *options: str, at_most_s: float = 2 * DEADLINE_S) -> bytes:
+    """The image's manifest, or with `--config` its configuration, byte for byte.  Raises ToolFailed."""
+    arguments = ["inspect", "--raw", *options, *(f"--{option}" for option in source.options), source.name]
+    return _skopeo(space, source, machine, arguments, at_most_s)
+
+
+def _skopeo(space: Workspace, source: Source, machine: str, arguments: Sequence[str], at_most_s: float) -> bytes:
+    has_policy = any(os.path.exists(os.path.expanduser(path)) for path in _POLICIES)
+    return space.run(
+        *tools.command("skopeo"),
+        *([] if has_policy else ["--insecure-policy"]),  # as in Docker, no signature is needed
+        "--tmpdir=.",
+        "--override-os=linux",
+        f"--override-arch={architecture_of(machine)}",
+        *arguments,
+        environment=source.environment,
+        descriptors=source.descriptors,
+        at_most_s=at_most_s,
+    )
+
+
+def require_root(space: Workspace) -> None:
+    """Raise UnavailableProgram unless this user can give files to other users, as in a lab."""
+    try:
+        space.run("true", root=True, at_most_s=60)
+    except (ToolFailed, FileNotFoundError) as error:
+        remedy = "`onethrone doctor` says what forbids it."
+        if not shutil.which("newuidmap"):
+            remedy = "Install newuidmap, as root: apt-get install uidmap"
+        raise UnavailableProgram(
+            f"the image {space.subject} cannot be unpacked without a user namespace: {reason(error)}",
+            remedy=user_namespace.missing_ids() or remedy,
+        ) from None
+
+
+def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Contents:
+    """Fill the new folder `tree`.  Raises UnavailableProgram, OSError, and ToolFailed if the source cannot be read."""
+    umoci = tools.command("umoci")
+    text = inspect(space, source, machine, "--config")  # from the source, since a copy loses the health check
+    sha256 = hashlib.sha256(text).hexdigest()
+    image = _checked(space, text, sha256, machine)
+    options = ["--quiet", "--remove-signatures", "--retry-times=2", *(f"--src-{option}" for option in source.options)]
+    options += ["--dest-compress-format=gzip", "--dest-compress-level=1"]  # umoci 0.4 cannot read zstd
+    _skopeo(space, source, machine, ["copy", *options, source.name, f"oci:{_LAYOUT}"], 2 * DEADLINE_S)
+    if _layers(inspect(space, Source(f"oci:{_LAYOUT}"), machine, "--config")) != _layers(text):
+        raise UnavailableProgram(f"the image {space.subject} changed while it was copied", remedy="Try again.")
+    tree.mkdir(0o700)
+    rootfs = f"{tree.name}/rootfs"
+    try:
+        space.run(*umoci, "--log=error", "raw", "unpack", "--image", _LAYOUT, rootfs, root=True)
+        space.run("find", rootfs, "-type", "b,c", "-delete", root=True)
+    except ToolFailed as error:
+        raise UnavailableProgram(f"the image {space.subject} cannot be unpacked: {reason(error)}") from None
+    if (tree / "rootfs").is_symlink() or not (tree / "rootfs").is_dir():
+        raise UnavailableProgram(f"the image {space.subject} cannot be unpacked: its root is not a folder")
+    (tree / config.FILE).write_bytes(msgspec.json.encode(image))
+    return Contents("", sha256, size_with_owners=space.size(tree))
+
+
+def _checked(space: Workspace, text: bytes, sha256: str, machine: str) -> config.Image:
+    try:
+        image = config.decode(text, f"sha256:{sha256}")
+        _layers(text)
+    except JSON_ERRORS as error:
+        raise UnavailableProgram(f"the image {space.subject} has a damaged configuration: {reason(error)}") from None
+    ours = architecture_of(machine)
+    if image.os != "linux" or image.architecture not in (ours, _ALSO_RUNS.get(ours)):
+        raise wrong_platform(space.subject, machine, f"; it is for {reason(f'{image.os}/{image.architecture}')}")
+    return image
+
+
+def _layers(text: bytes) -> list[str]:
+    return msgspec.json.decode(text, type=_WithLayers).rootfs.diff_ids or []
+
+
+def wrong_platform(subject: str, machine: str, detail: str = "") -> UnavailableProgram:
+    platform = f"linux/{architecture_of(machine)}"
+    return UnavailableProgram(
+        f"the image {subject} is not built for the hosts' platform, {platform}{detail}",
+        remedy=f"Choose another tag, or build it with --platform {platform}.",
+    )
+
+
+def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> Contents:
+    """Like `unpack`, for what `docker save` or `podman save` wrote, perhaps compressed."""
+    (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
+    try:
+        names = space.run("tar", "--list", "--file=archive").split(b"\n")
+        if {b"manifest.json", b"./manifest.json"} & set(names):
+            return unpack(space, Source("docker-archive:archive"), machine, tree)
+        # skopeo's own transport for these archives follows their links, and writes wherever they lead.
+        (space.folder / "oci").mkdir()
+        space.run("tar", "--extract", "--file=archive", "--directory=oci", "--no-same-owner", "--no-same-permissions")
+        space.run("find", "oci", "!", "-type", "f,d", "-delete")
+        return unpack(space, Source("oci:oci"), machine, tree)
+    except ToolFailed as error:
+        if "no image found" in str(error):
+            raise wrong_platform(space.subject, machine) from None
+        raise UnavailableProgram(
+            f"{space.subject} is not an archive of one image: {reason(error)}",
+            remedy="To make one, run: docker save --output FILE IMAGE",
+        ) from None
+
+
+def reason(error: Exception | str) -> str:
+    """A tool's last message, without its log's fields, and without what a terminal would obey."""
+    line = str(error).strip().rpartition("\n")[2]
+    if match := re.search(r'msg="(.*)"', line):
+        line = match[1].replace("\\", "")
+    return "".join(filter(str.isprintable, line)).strip(" ⨯")[-300:]
