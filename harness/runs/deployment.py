@@ -43,6 +43,7 @@ from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
 from onethrone.harness.runs.startup import StartOrder
 from onethrone.harness.runs.status_poller import StatusPoller
+from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import (
     Inspection,
     System,
@@ -362,7 +363,7 @@ class Deployment:
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
-            "env": release.environment(host) | command.env,
+            "env": release.environment(host) | ({} if spec.container else command.env),
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if is_skewed else None,
@@ -386,6 +387,8 @@ class Deployment:
             server["health"] = health
         if command.exits:
             server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
+        if spec.container:
+            server["container"] = f"{self._directory}/{container_on_host.FOLDER}"
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:
