@@ -64,6 +64,7 @@ class Container:
 
     Attributes:
         image: A reference as Docker takes it, or the absolute path of an archive.
+        build: The command with which the user makes the image, if no registry has it.
         entrypoint: Replaces the image's entrypoint, and drops the image's command.
         command: Replaces the image's command.
         environment: Variables to add to the image's.
@@ -77,6 +78,7 @@ class Container:
     """
 
     image: str
+    build: str = ""
     entrypoint: Sequence[str] | None = None
     command: Sequence[str] | None = None
     environment: Mapping[str, str] = field(default_factory=dict)

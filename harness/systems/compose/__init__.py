@@ -1,0 +1,1 @@
+"""Compose files as systems under test.  docs/compose.md is the guide."""

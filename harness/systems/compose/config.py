@@ -1,0 +1,109 @@
+"""Lets Compose's own `config` read a file, so that anchors, `extends`, `include`, overrides and variables mean the same.
+
+`config` needs no engine, and starts no provider.  We turn off what it would fetch: includes from git and registries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import resource
+import shutil
+import subprocess
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.systems.compose import secrets
+
+DEADLINE_S = 60
+MEMORY_BYTES_MAX = 1 << 30
+"""For each `config`.  An `env_file` may be /dev/zero."""
+_DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
+_OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
+_UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
+
+
+class Config(NamedTuple):
+    """What Compose made of a file.
+
+    Attributes:
+        model: The whole project in its long form.  Each `$` in it is doubled.
+        written: The same before variables and `env_file` were filled in.
+        variables: The environment, with what `.env` adds.
+        notes: What Compose did that you might not expect.
+    """
+
+    model: dict[str, Any]
+    written: dict[str, Any]
+    variables: dict[str, str]
+    notes: list[str]
+
+
+def load(path: Path) -> Config:
+    """Read the file with this absolute path as `docker compose up` would in its folder.  Raises UsageError."""
+    try:
+        files.read(path, files.PLAN_BYTES_MAX)
+    except OSError as error:
+        raise UsageError(f"it cannot be read: {error.strerror}", where=str(path)) from None
+    overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
+    overrides = overrides[:1] if path.name in _DEFAULT_NAMES else []
+    command = [_tool(), *(f"--file={file}" for file in (path, *overrides)), "config"]
+    variants = (["--format=json"], ["--format=json", "--no-interpolate"], ["--environment"])
+    with ThreadPoolExecutor() as pool:
+        resolved, written, environment = pool.map(lambda flags: _run([*command, *flags], path), variants)
+    variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | dict(os.environ)
+    if resolved.returncode:
+        raise _error(path, resolved.stderr, variables)
+    unset = dict.fromkeys(_UNSET.findall(resolved.stderr))
+    notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
+    notes += [f"the variable {name} is not set, so it is empty" for name in unset]
+    return Config(json.loads(resolved.stdout), json.loads(written.stdout or "{}"), variables, notes)
+
+
+def _tool() -> str:
+    if found := shutil.which("docker-compose"):
+        return found
+    raise UsageError("docker-compose is missing")
+
+
+def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:
+    pipe = subprocess.PIPE
+    with subprocess.Popen(
+        command,
+        cwd=path.parent,
+        env=os.environ | _OFFLINE | {"PWD": str(path.parent)},
+        stdin=subprocess.DEVNULL,
+        stdout=pipe,
+        stderr=pipe,
+        errors="replace",
+    ) as process:
+        try:
+            with contextlib.suppress(OSError):  # it has ended, or has a lower limit
+                resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+            output, errors = process.communicate(timeout=DEADLINE_S)
+        except subprocess.TimeoutExpired:
+            remedy = "Check that every file that it names is a regular file."
+            raise UsageError(f"Compose did not read it in {DEADLINE_S} s", where=str(path), remedy=remedy) from None
+        finally:
+            process.kill()
+    return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
+def _error(path: Path, output: str, variables: Mapping[str, str]) -> UsageError:
+    """Compose's complaint, without the values that it quotes from the environment."""
+    if "remote resource is disabled" in output:
+        problem = "`include` or `extends` names a git repository or a registry, and Onethrone fetches no Compose files"
+        return UsageError(problem, where=str(path), remedy="Download that file, read it, and name it by its path.")
+    if "out of memory" in output or "cannot allocate memory" in output:
+        return UsageError("it is too large for Compose to read, or names a file that is", where=str(path))
+    text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
+    text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
+    hidden = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, set())}
+    return UsageError(f"Compose rejects it: {secrets.Mask(hidden).text(text)[:2000]}", where=str(path))

@@ -1,0 +1,193 @@
+"""What a lab does with each key of the Compose specification.  docs/compose.md shows this table.
+
+A key is supported, harmless to ignore, ignored with a note, or refused.  A key that is not in the table is refused, so
+a newer Compose cannot bring in one that we ignore silently.  `KEY=PATTERN` is a rule for some values, and the first
+rule that fits counts.  A rule also covers the keys below its own.
+
+>>> [rule_of(key, value)[1].treatment for key, value in [("cap_add", "SYS_ADMIN"), ("cap_add", "IPC_LOCK"), ("new", 1)]]
+['refused', 'noted', 'refused']
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
+from typing import Any, Literal, NamedTuple
+
+from onethrone.checker.plural import join_with_and
+
+Treatment = Literal["supported", "harmless", "noted", "refused"]
+
+
+class Rule(NamedTuple):
+    """How a key is treated, why, and what you can do about a refusal."""
+
+    treatment: Treatment
+    reason: str = ""
+    remedy: str = "Remove it."
+
+
+SUPPORTED, HARMLESS = Rule("supported"), Rule("harmless")
+UNKNOWN = Rule("refused", "Onethrone does not know this key, so it cannot tell whether it matters")
+_DANGEROUS = "ALL SYS_ADMIN SYS_MODULE SYS_RAWIO SYS_BOOT SYS_TIME NET_ADMIN DAC_READ_SEARCH MAC_* BPF PERFMON SYSLOG"
+
+TABLE: tuple[tuple[str, Rule], ...] = (
+    (
+        "image build command entrypoint environment env_file user working_dir hostname domainname container_name links "
+        "depends_on healthcheck restart deploy.restart_policy.condition scale deploy.replicas ports expose ulimits "
+        "stop_signal tmpfs secrets configs profiles extends networks.aliases volumes.source volumes.target "
+        "volumes.read_only volumes.type=bind volumes.type=volume volumes.type=tmpfs /name /include /services "
+        "/secrets.file /secrets.environment /configs.file /configs.environment /configs.content",
+        SUPPORTED,
+    ),
+    (
+        "annotations attach develop labels label_file logging pull_refresh_after isolation cgroup_parent "
+        "cgroup=private ipc=private ipc=shareable ipc=none network_mode=bridge network_mode=default runtime=runc "
+        "runtime=crun security_opt=no-new-privileges* oom_kill_disable oom_score_adj mem_reservation mem_swappiness "
+        "deploy.labels deploy.mode=replicated deploy.endpoint_mode deploy.placement deploy.update_config "
+        "deploy.rollback_config deploy.resources.reservations.cpus deploy.resources.reservations.memory "
+        "networks.priority networks.gw_priority networks.driver_opts volumes.consistency volumes.bind volumes.tmpfs "
+        "volumes.volume.labels /version /networks /volumes.name /volumes.labels /volumes.driver=local /secrets.name "
+        "/secrets.labels /configs.name /configs.labels /models",
+        HARMLESS,
+    ),
+    (
+        "mem_limit memswap_limit cpus cpuset cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period "
+        "cpu_rt_runtime pids_limit blkio_config storage_opt shm_size deploy.resources.limits",
+        Rule("noted", "a lab sets no limits on resources"),
+    ),
+    (
+        " ".join(f"cap_add={name}" for name in _DANGEROUS.split()),
+        Rule("refused", "with this capability, a container could undo faults or reach your machine"),
+    ),
+    ("cap_add cap_drop security_opt group_add", Rule("noted", "every container gets the same default privileges")),
+    ("sysctls", Rule("noted", "containers get the kernel settings of their hosts")),
+    ("read_only", Rule("noted", "a container can always write to its own layer")),
+    ("init", Rule("noted", "the command runs without Docker's init process")),
+    ("tty stdin_open", Rule("noted", "a container has no terminal and no input")),
+    ("platform", Rule("noted", "images are fetched for this machine's architecture")),
+    ("pull_policy", Rule("noted", "an image is fetched once, and then cached")),
+    (
+        "stop_grace_period pre_stop deploy.restart_policy",
+        Rule("noted", "Onethrone decides how servers stop, and when they start again"),
+    ),
+    ("deploy.mode", Rule("noted", "the service runs once, unless it has replicas")),
+    ("dns dns_opt dns_search", Rule("noted", "containers use the lab's resolver")),
+    ("extra_hosts external_links", Rule("noted", "only the names of services resolve, and nothing else is in reach")),
+    (
+        "networks.ipv4_address networks.ipv6_address networks.link_local_ips networks.mac_address mac_address "
+        "networks.interface_name",
+        Rule("noted", "the lab chooses addresses and interfaces"),
+    ),
+    ("volumes.volume.nocopy", Rule("noted", "a volume starts with what the image has at its path")),
+    (
+        "/volumes.external /volumes.driver /volumes.driver_opts",
+        Rule("noted", "a run gets a new volume, and never reads or writes yours"),
+    ),
+    ("privileged", Rule("refused", "a privileged container could take over your machine")),
+    (
+        "network_mode=host",
+        Rule(
+            "refused",
+            "faults need a network between the services, and your machine's is off limits",
+            "Remove it, and let the services reach each other by name instead of localhost.",
+        ),
+    ),
+    (
+        "network_mode",
+        Rule(
+            "refused",
+            "each service gets a host of its own, on the lab's network",
+            "Remove it, and let the services reach each other by name.",
+        ),
+    ),
+    (
+        "pid ipc uts userns_mode cgroup",
+        Rule("refused", "a container shares no namespace with your machine or with another service"),
+    ),
+    (
+        "devices device_cgroup_rules gpus deploy.resources.reservations",
+        Rule("refused", "containers get no devices of your machine"),
+    ),
+    ("use_api_socket", Rule("refused", "the engine's socket gives full control of your machine")),
+    ("runtime credential_spec", Rule("refused", "containers run with crun, on Linux")),
+    (
+        "provider models",
+        Rule("refused", "it would run a program outside the lab", "Replace it with a service that has an image."),
+    ),
+    (
+        "pre_start post_start",
+        Rule("refused", "hooks do not run", "Move the command into the entrypoint, or into a set-up service."),
+    ),
+    (
+        "volumes_from volumes.type volumes.image volumes.volume.subpath",
+        Rule(
+            "refused",
+            "only whole volumes, files, folders and tmpfs can be mounted",
+            "List a named volume or a path under `volumes`.",
+        ),
+    ),
+    (
+        "/secrets.external /secrets.driver /secrets.driver_opts /secrets.template_driver /configs.external "
+        "/configs.template_driver",
+        Rule("refused", "there is no engine to supply its content", "Use `file` or `environment` instead."),
+    ),
+)
+"""Keys of a service, and with a `/` those of the top level."""
+
+_RULES = [(*entry.partition("=")[::2], rule) for entries, rule in TABLE for entry in entries.split()]
+_NAMED = ("networks", "/networks", "/volumes", "/secrets", "/configs")
+"""Tables whose keys are names that the user chose."""
+
+
+class Finding(NamedTuple):
+    """A key that is noted or refused, and whose it is: "service db", "volume data", or "" for the top level."""
+
+    owner: str
+    key: str
+    rule: Rule
+
+    def __str__(self) -> str:
+        return f"{': '.join(filter(None, (self.owner, self.key, self.rule.reason)))}. {self.rule.remedy}"
+
+
+def rule_of(key: str, value: object) -> tuple[str, Rule]:
+    """The rule for a key with dots and one of its values, after the words by which a message names them."""
+    text = str(value).upper().removeprefix("CAP_") if key == "cap_add" else str(value)
+    for name, pattern, rule in _RULES:
+        if f"{key}.".startswith(f"{name}.") and (not pattern or fnmatchcase(text, pattern)):
+            return name.lstrip("/") + f": {text}" * bool(pattern), rule
+    return key.lstrip("/"), UNKNOWN
+
+
+def findings(model: Mapping[str, Any]) -> list[Finding]:
+    """The keys that are noted or refused, in what `config` printed."""
+    parts = [(f"service {name}", "", service) for name, service in model.get("services", {}).items()]
+    for key, table in model.items():
+        if f"/{key}" in _NAMED:
+            parts += [(f"{key[:-1]} {name}", f"/{key}", entry) for name, entry in table.items()]
+        elif key != "services" and not key.startswith("x-"):
+            parts.append(("", f"/{key}", table))
+    every = (Finding(owner, *rule_of(*leaf)) for owner, key, value in parts for leaf in _leaves(key, value))
+    return list(dict.fromkeys(finding for finding in every if finding.rule.treatment in ("noted", "refused")))
+
+
+def notes(ignored: list[Finding]) -> list[str]:
+    """One sentence for each key that is noted, with all who have it."""
+    owners: dict[tuple[str, str], list[str]] = {}
+    for finding in ignored:
+        owners.setdefault((finding.key, finding.rule.reason), []).append(finding.owner.partition(" ")[2])
+    return [f"`{key}` of {join_with_and(names)} is ignored: {reason}" for (key, reason), names in owners.items()]
+
+
+def _leaves(key: str, value: Any) -> Iterator[tuple[str, Any]]:
+    """Each value that is set, with its key.  Positions in lists and the names of networks are left out."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _leaves(key, item)
+    elif isinstance(value, dict):
+        for entry in value.values() if key == "networks" else [value]:
+            for name, item in (entry or {}).items():
+                yield from () if name.startswith("x-") else _leaves(f"{key}.{name}" if key else name, item)
+    elif value:
+        yield key, value

@@ -1,0 +1,272 @@
+"""The keys of a Compose project that a lab obeys, in the long form that `config` prints, and the services they make."""
+
+from __future__ import annotations
+
+import collections
+import hashlib
+import posixpath
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, field
+
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume
+
+SERVICES_MAX = 64
+"""Maximum number of containers of a project."""
+_UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
+_POLICIES = {"none": "no", "any": "always"}
+
+Name = Annotated[str, Meta(pattern=r"^\w[\w.-]{0,199}\Z")]
+Count = Annotated[int, Meta(ge=0, le=SERVICES_MAX)]
+
+
+class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a table does not declare is dropped, so it does not reach a run's copy either."""
+
+
+class Mount(_Table, frozen=True):
+    type: Literal["bind", "volume", "tmpfs"]
+    target: str
+    source: str = ""
+    read_only: bool = False
+
+
+class Grant(_Table, frozen=True):
+    """A service's use of a secret or a config."""
+
+    source: str
+    target: str = ""
+
+
+class Content(_Table, frozen=True):
+    """A secret or a config."""
+
+    file: str = ""
+    environment: str = ""
+    content: str = ""
+
+
+class _Check(_Table, frozen=True):
+    test: list[str] = field(default_factory=list)
+    disable: bool = False
+    interval: str = "30s"
+    timeout: str = "30s"
+    retries: int = 3
+    start_period: str = "0s"
+
+
+class _Dependency(_Table, frozen=True):
+    condition: Condition
+
+
+class _Network(_Table, frozen=True):
+    aliases: list[str] = field(default_factory=list)
+    ipv4_address: str = ""
+    ipv6_address: str = ""
+
+
+class _Port(_Table, frozen=True):
+    target: int
+    protocol: str = "tcp"
+
+
+class _Limit(_Table, frozen=True):
+    soft: int = 0
+    hard: int = 0
+
+
+class _RestartPolicy(_Table, frozen=True):
+    condition: str = ""
+
+
+class _Deploy(_Table, frozen=True):
+    replicas: Count = 1
+    restart_policy: _RestartPolicy = _RestartPolicy()
+
+
+class _Build(_Table, frozen=True):
+    context: str = "."
+
+
+class Entry(_Table, frozen=True):
+    """One entry of `services`."""
+
+    image: str = ""
+    build: _Build | None = None
+    entrypoint: list[str] | None = None
+    command: list[str] | None = None
+    environment: dict[str, str | None] = field(default_factory=dict)
+    user: str = ""
+    working_dir: str = ""
+    hostname: str = ""
+    domainname: str = ""
+    container_name: str = ""
+    links: list[str] = field(default_factory=list)
+    networks: dict[str, _Network | None] = field(default_factory=dict)
+    ports: list[_Port] = field(default_factory=list)
+    expose: list[str] = field(default_factory=list)
+    volumes: list[Mount] = field(default_factory=list)
+    tmpfs: list[str] = field(default_factory=list)
+    secrets: list[Grant] = field(default_factory=list)
+    configs: list[Grant] = field(default_factory=list)
+    healthcheck: _Check | None = None
+    depends_on: dict[str, _Dependency] = field(default_factory=dict)
+    restart: str = ""
+    ulimits: dict[str, int | _Limit] = field(default_factory=dict)
+    stop_signal: str = ""
+    scale: Count | None = None
+    deploy: _Deploy = _Deploy()
+
+    @property
+    def replicas(self) -> int:
+        return self.deploy.replicas if self.scale is None else self.scale
+
+
+class Model(_Table, frozen=True):
+    """A whole project."""
+
+    name: Name
+    services: dict[Name, Entry] = field(default_factory=dict)
+    secrets: dict[str, Content] = field(default_factory=dict)
+    configs: dict[str, Content] = field(default_factory=dict)
+
+    def image_of(self, service: str) -> str:
+        """For a service that only has `build`, this is the name that Compose gives to the result."""
+        return self.services[service].image or f"{self.name}-{service}"
+
+    def containers_of(self, service: str) -> list[str]:
+        """The names of its replicas.  A single one has the name of the service."""
+        count = self.services[service].replicas if service in self.services else 0
+        return [service] if count == 1 else [f"{service}-{number}" for number in range(1, count + 1)]
+
+    def mounts_of(self, service: str) -> Iterator[tuple[str, Mount, Content]]:
+        """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
+        entry = self.services[service]
+        for mount in entry.volumes:
+            yield "volumes", mount, Content(file=mount.source * (mount.type == "bind"))
+        for text in entry.tmpfs:
+            yield "tmpfs", Mount("tmpfs", text.partition(":")[0]), Content()
+        tables = (
+            ("secrets", entry.secrets, self.secrets, "/run/secrets"),
+            ("configs", entry.configs, self.configs, "/"),
+        )
+        for key, grants, contents, folder in tables:
+            for grant in grants:
+                target = posixpath.join(folder, grant.target or grant.source)
+                yield key, Mount("bind", target, grant.source, read_only=True), contents.get(grant.source, Content())
+
+
+def services(model: Model, path: str, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, Service]:
+    """A service for each container of the file `path`.
+
+    `locate` returns the path of some content on the controller, and whether that is a folder.
+    """
+    volumes = _volumes(model, locate)
+    return {
+        own: Service(
+            name=own,
+            container=_container(model, name, volumes[name], path),
+            aliases=tuple(alias for alias in dict.fromkeys(_aliases(model, name, number)) if alias and alias != own),
+            ports=tuple(dict.fromkeys(_ports(entry))),
+            depends_on={
+                replica: dependency.condition
+                for other, dependency in entry.depends_on.items()
+                for replica in model.containers_of(other)
+            },
+            restart=_restart(entry),
+        )
+        for name, entry in model.services.items()
+        for number, own in enumerate(model.containers_of(name), 1)
+    }
+
+
+def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Container:
+    entry = model.services[name]
+    return Container(
+        image=model.image_of(name),
+        build=shlex.join(["docker", "compose", "-f", path, "build", name]) if entry.build else "",
+        entrypoint=None if entry.entrypoint is None else tuple(entry.entrypoint),
+        command=None if entry.command is None else tuple(entry.command),
+        environment={key: value for key, value in entry.environment.items() if value is not None},
+        user=entry.user,
+        working_dir=entry.working_dir,
+        hostname=entry.hostname,
+        volumes=tuple(volumes),
+        healthcheck=entry.healthcheck and _health_check(entry.healthcheck),
+        ulimits={
+            key: (limit, limit) if isinstance(limit, int) else (limit.soft, limit.hard)
+            for key, limit in entry.ulimits.items()
+        },
+        stop_signal=entry.stop_signal,
+    )
+
+
+def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, list[Volume]]:
+    """By service.  A volume or a folder is shared if it is mounted twice, and somebody can write to it."""
+    mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
+    uses: collections.Counter[str] = collections.Counter()
+    for name, mount, _ in mounts:
+        uses[mount.source] += model.services[name].replicas
+    written = {mount.source for _, mount, _ in mounts if mount.source and not mount.read_only}
+    volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
+    for name, mount, content in mounts:
+        source, is_folder = locate(content) if mount.type == "bind" else ("", True)
+        label = f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}" if source else mount.source
+        is_shared = is_folder and mount.source in written and uses[mount.source] > 1
+        volumes[name].append(
+            Volume(
+                target=posixpath.normpath("/" + mount.target.lstrip("/")),
+                source=source,
+                name=label * is_shared,
+                read_only=mount.read_only,
+                tmpfs=mount.type == "tmpfs",
+            )
+        )
+    return volumes
+
+
+def _aliases(model: Model, name: str, number: int) -> Iterator[str]:
+    """The names under which Docker's resolver would know this replica."""
+    entry = model.services[name]
+    yield from (name, entry.container_name or f"{model.name}-{name}-{number}", entry.hostname)
+    if entry.hostname and entry.domainname:
+        yield f"{entry.hostname}.{entry.domainname}"
+    for network in filter(None, entry.networks.values()):
+        yield from network.aliases
+    links = (link.partition(":") for other in model.services.values() for link in other.links)
+    yield from (alias for target, _, alias in links if target == name)
+
+
+def _ports(entry: Entry) -> Iterator[int]:
+    yield from (port.target for port in entry.ports if port.protocol == "tcp")
+    for text in entry.expose:
+        if found := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
+            yield from range(int(found[1]), int(found[2] or found[1]) + 1)
+
+
+def _restart(entry: Entry) -> str:
+    policy = entry.deploy.restart_policy.condition or entry.restart.partition(":")[0] or "no"
+    return _POLICIES.get(policy, policy)
+
+
+def _health_check(check: _Check) -> HealthCheck | None:
+    """None if it only changes the times of the image's own check."""
+    kind, *words = ["NONE"] if check.disable else check.test or [""]
+    if not kind:
+        return None
+    return HealthCheck(
+        test=("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words),
+        interval_s=_seconds(check.interval) or 30.0,
+        timeout_s=_seconds(check.timeout) or 30.0,
+        retries=check.retries or 3,
+        start_period_s=_seconds(check.start_period),
+    )
+
+
+def _seconds(text: str) -> float:
+    """A duration as Go prints it, such as "1m30s"."""
+    return sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(r"(\d+\.?\d*)([muµn]?s|[hm])", text))

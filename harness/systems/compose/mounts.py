@@ -1,0 +1,86 @@
+"""The files and folders of the controller that a Compose project mounts: which are refused, and which travel.
+
+A container only ever gets a copy.  Still, a copy of your home folder would hand your keys to an image, and a copy of a
+socket or of /proc is of no use.  A mount *travels* with a run if it is small, and nothing in it looks like a secret.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import stat
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
+
+from onethrone.harness.common import files
+from onethrone.harness.systems.lease.needs import may_be_secret
+
+BYTES_MAX = 1 << 20
+ENTRIES_MAX = 100
+"""Maximum size, and number of files and folders, of a mount that travels."""
+_KERNEL = ("/proc", "/sys", "/dev")
+_ENGINES = ("/run/docker", "/run/podman", "/run/containerd", "/var/lib/docker", "/var/lib/containers")
+_SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"  # noqa: S108
+_PRIVATE = (".ssh", ".gnupg", ".aws", ".docker", ".kube", ".config", ".local", ".local/state", ".local/state/onethrone")
+
+
+class File(NamedTuple):
+    """A file, or a folder if `mode` says so."""
+
+    mode: int
+    content: bytes = b""
+
+
+Tree = dict[str, File]
+"""A mount by the paths in it, parents first.  "." is the mount itself."""
+
+
+def refusal(source: str) -> str:
+    """Why this path may not be mounted, or "".  A link counts as what it leads to."""
+    home = Path(os.path.realpath(os.path.expanduser("~")))
+    for path in (Path("/" + os.path.normpath(source).lstrip("/")), Path(os.path.realpath(source))):
+        if path.name.endswith(".sock") or any(map(path.is_relative_to, _ENGINES)):
+            return "a socket or the files of a container engine give full control of your machine"
+        if any(map(path.is_relative_to, _KERNEL)):
+            return "containers get no devices or kernel files of your machine"
+        if path == path.parent or str(path) in _SYSTEM.split() or path.parent == Path("/run/user"):
+            return "containers get no copy of your machine's system folders"
+        if home.is_relative_to(path) or path.parent == Path("/home") or path in map(home.joinpath, _PRIVATE):
+            return "containers get no copy of a home folder, or of the keys in it"
+    if os.path.exists(source) and not (os.path.isfile(source) or os.path.isdir(source)):
+        return "only files and folders can be copied into a container"
+    return ""
+
+
+def small_tree(source: Path, secrets: Collection[str]) -> Tree | None:
+    """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker."""
+    if not os.path.lexists(source):
+        return {".": File(stat.S_IFDIR | 0o777)}
+    if source.parent.name.startswith(".") or may_be_secret(source):
+        return None
+    root, tree, room = source.resolve(), Tree(), BYTES_MAX
+    try:
+        paths = [root, *itertools.islice(files.walk(root) if root.is_dir() else (), ENTRIES_MAX)]
+        for path in paths:
+            mode = path.lstat().st_mode
+            if len(paths) > ENTRIES_MAX or stat.S_ISLNK(mode) or (may_be_secret(path) and path.stat().st_size):
+                return None
+            content = b"" if stat.S_ISDIR(mode) else files.read(path, room)
+            room -= len(content)
+            tree[str(path.relative_to(root))] = File(mode, content)
+    except OSError:
+        return None
+    has_secret = any(secret.encode() in file.content for secret in secrets for file in tree.values())
+    return None if has_secret else tree
+
+
+def write(tree: Tree, target: Path) -> None:
+    """Make the file or the folder.  Raises OSError."""
+    for name, file in tree.items():
+        path = target / name
+        if stat.S_ISDIR(file.mode):
+            path.mkdir()
+        else:
+            path.write_bytes(file.content)
+        path.chmod(file.mode & 0o777 | (0o700 if path.is_dir() else 0o400))
