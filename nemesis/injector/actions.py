@@ -30,6 +30,7 @@ from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
+from onethrone.nemesis.injector.addresses import check_book, mac_of, write_hosts_file
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
@@ -153,18 +154,21 @@ class NetAction(Action):
             if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
-        packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
+        rules = self.host.rules
+        packet_queues.check_routes([rules.address_of(home) for home in links if home in request.get("routed", ())])
         fault = net.NetFault(links, port=port, clients=clients)
         if not self.host.rules.faults:
             self._impaired_since = time.monotonic()
         if request.get("backend") == BACKEND:
-            fault = fault._replace(line=self._start_line(request, fault))
+            fault = fault._replace(line=self._start_line(request, fault.following(rules.book)))
         else:
             fault = fault._replace(links=self._with_queues(fault_id, links))
         verified = set_net(self.host, fault_id, fault)
         if "backend" in request:
             verified["backend"] = request["backend"]
-        net.abort_refused(links, self.host.rules.control, port)
+        net.abort_refused(fault.following(rules.book).links, rules.control, port)
+        if moved := {rules.book[home]: mac_of(home) for home in links if home in rules.book}:
+            verified["moved_peers"] = moved
         if clients:
             verified["ports"] = clients.ports
         if fault_id in self.host.queues.faults:
@@ -203,14 +207,15 @@ class NetAction(Action):
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
         """The links, where each one that needs a queue is replaced by the class of a new queue."""
-        slow = {address: link for address, link in links.items() if set(link) & set(packet_queues.VERBS)}
+        homes = {self.host.rules.address_of(home): home for home in links}
+        slow = {address: links[home] for address, home in homes.items() if set(links[home]) & set(packet_queues.VERBS)}
         if not slow:
             return links
         planned = self.host.queues.plan(slow)
         self.host.update_watchdog(table=True, devices=[queue.device for queue in planned.values()])
         self.host.queues.add(fault_id, planned)
-        others = {address: link for address, link in links.items() if address not in slow}
-        return {**others, **{address: {"class": queue.classid} for address, queue in planned.items()}}
+        others = {home: links[home] for address, home in homes.items() if address not in slow}
+        return {**others, **{homes[address]: {"class": queue.classid} for address, queue in planned.items()}}
 
     def _toggle(self, fault_id: str, flap: dict[str, float]) -> None:
         """The timer of a flap: cuts or restores the links, until the fault is undone."""
@@ -230,7 +235,7 @@ class NetAction(Action):
         yield from ()
         verified: dict[str, Any] = {}
         if fault_id in self.host.rules.faults:
-            addresses = self.host.rules.faults[fault_id].links
+            addresses = map(self.host.rules.address_of, self.host.rules.faults[fault_id].links)
             verified.update(self.host.rules.set(fault_id, None))
             # TCP waits no longer than it has failed, and the kernel takes 20 ms to list its connections.
             may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000

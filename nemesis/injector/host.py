@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import net, packet_queues
+from onethrone.nemesis.injector import addresses, net, packet_queues
 from onethrone.nemesis.injector.attached import AttachedServer
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.mapped_disk import MappedDisk
@@ -36,6 +36,7 @@ class Host:
         self._send_state = send_state
         self.rules = net.Rules(folder)
         self.queues = packet_queues.Queues()
+        self.address = addresses.OwnAddress()
         self.volume: Volume | None = None
         """The file system of the servers' data, where a run may fill it."""
         self.disk: MappedDisk | None = None
@@ -58,6 +59,8 @@ class Host:
 
     def bring_up(self, server: ServerProcess) -> Operation:
         """Start the server, and update the watchdog as soon as there is a process."""
+        if server.proc is None:
+            server.definition = self.address.follow(server.definition)
         operation = server.start()
         try:
             while True:
@@ -87,6 +90,7 @@ class Host:
                     os.unlink(os.path.join(self.folder, name))
                 except OSError:
                     continue
+        undone.append(not addresses.why_not_restored())
         shutil.rmtree(self.data_copies, ignore_errors=True)
         if self.volume is not None:
             unmount(self.volume.path)

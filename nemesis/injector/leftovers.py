@@ -6,6 +6,7 @@ So a folder without a state is left alone while it is recent, unless its injecto
 By `force`, whatever a run has here is ended, too.
 
 Where no injector is running, our table of rules and our queues are nobody's, and go as well: their folder may be gone.
+A host that has moved gets its first address back.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import shutil
 import time
 from typing import Any
 
-from onethrone.nemesis.injector import linux, net, packet_queues
+from onethrone.nemesis.injector import addresses, linux, net, packet_queues
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 from onethrone.nemesis.injector.watchdog import STATE, heal_folder
@@ -118,12 +119,12 @@ def _remove(folder: str) -> None:
 
 def _remove_orphans(outcome: dict[str, dict[str, str]]) -> None:
     """Delete the rules and queues of ours that no folder knows of, and add them to the outcome."""
-    for kind, remove in (("rules", _remove_tables), ("queues", _remove_queues)):
+    for kind, remove in (("rules", _remove_tables), ("queues", _remove_queues), ("address", addresses.restore)):
         try:
             outcome["gone"].update(dict.fromkeys(remove(), ""))
         except NotInstalled:
             continue  # without nft there are no rules, and without tc no queues
-        except Refused as error:
+        except (Refused, OSError) as error:
             outcome["stuck"][kind] = str(error)
 
 

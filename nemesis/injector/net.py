@@ -15,6 +15,9 @@ The rules:
     the control path and loopback are accepted first, for our chains alone.  Only faults of clients reach loopback.
 3.  Each rule carries a comment (fault, number, verb), by which it is found again when the table is read back, and adds
     to its fault's counter: how many packets a fault took is part of the evidence that it did anything.
+4.  Faults name hosts by their home addresses (`nemesis.injector.addresses`).  What comes from a host that has moved is
+    matched by its MAC, so no cut ever depends on an address that is out of date.  What goes there is matched by the
+    address in the book.
 
 `nft -i` is kept running: a change and the reading back cost 0.5 ms in it, and 5 to 15 ms in two new processes
 (measured on two cores; a script for `nft -f -` that ends with `list` shows the table as it was before).
@@ -36,6 +39,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector import TABLE, delay_line, packet_queues
+from onethrone.nemesis.injector.addresses import mac_of
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
@@ -219,6 +223,17 @@ class NetFault(NamedTuple):
     clients: ClientCut | None = None
     line: delay_line.Line | None = None  # if set, the packets to the links and of the clients go there instead
 
+    def following(self, book: dict[str, str]) -> NetFault:
+        """The fault for where the hosts are now.  The link of one that has moved also has its `mac`."""
+        links = {
+            book.get(home, home): {**link, "mac": mac_of(home)} if home in book else link
+            for home, link in self.links.items()
+        }
+        clients = self.clients and self.clients._replace(
+            spared_addresses=[book.get(home, home) for home in self.clients.spared_addresses]
+        )
+        return self._replace(links=links, clients=clients)
+
 
 class Rules:
     """The faults in force, and the table that is made of them."""
@@ -227,6 +242,8 @@ class Rules:
         self.nft = Nft(folder)
         self.faults: dict[str, NetFault] = {}
         self.control: list[ControlPath] = []
+        self.book: dict[str, str] = {}
+        """By the home address of each host that has moved, where it is now."""
         self._other_families: list[str] = []
         """The families beside inet of which there is a table."""
 
@@ -267,6 +284,22 @@ class Rules:
         if self.faults:
             self._replace(None)
 
+    def follow(self, book: dict[str, str]) -> None:
+        """Render every fault for this book, in one transaction.  Raises Refused, and then the old book holds."""
+        before, self.book = self.book, book
+        try:
+            self.refresh()
+        except Refused:
+            self.book = before
+            raise
+
+    def address_of(self, home: str) -> str:
+        """Where the host with this home address is now."""
+        return self.book.get(home, home)
+
+    def _current(self) -> dict[str, NetFault]:
+        return {fault_id: fault.following(self.book) for fault_id, fault in self.faults.items()}
+
     def close(self) -> None:
         self.nft.close()
 
@@ -277,7 +310,7 @@ class Rules:
                 raise Refused("the table %s cannot be removed: %s" % (TABLE, output.strip()))
             self._other_families = []
             return ""
-        before, rules = self._other_families, [rule for fault in self.faults.items() for rule in _rules(*fault)]
+        before, rules = self._other_families, [rule for fault in self._current().items() for rule in _rules(*fault)]
         self._other_families = sorted({rule.family for rule in rules} - {INET})
         script, expected = self._render(rules, removed, before)
         output = self.nft.run(script, *self._listing())
@@ -329,12 +362,13 @@ class Rules:
         chain = 'add chain %s %%s { type filter hook %%s device "%%s" priority -300; policy accept; }' % table
         commands = [_removal(NETDEV), "add table " + table, chain % ("read", "ingress", delay_line.LOOPBACK)]
         texts = ["read meta mark %d-%d drop" % (delay_line.FIRST_MARK + 256, delay_line.LAST_MARK)]
+        queues = _queues(self._current().values())
         for device in sorted({device for fault in self.faults.values() if fault.line for device in fault.line.inlets}):
             name = _egress_chain(device)
             commands.append(chain % (name, "egress", device))
             texts += ["%s %s tcp sport %d accept" % (name, _to(peer.address), peer.port) for peer in self.control]
             # A packet that comes out of a line has forgotten its queue.
-            texts += ["%s %s meta priority set %s continue" % (name, *queue) for queue in _queues(self.faults.values())]
+            texts += ["%s %s meta priority set %s continue" % (name, *queue) for queue in queues]
         texts += [rule.text for rule in sorted(rules, key=lambda rule: rule.line_mark) if rule.family == NETDEV]
         return commands + ["add rule %s %s" % (table, text) for text in texts]
 
@@ -445,6 +479,8 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
 def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:
     family = "ip6" if ":" in address else "ip"
     source, destination = ("%s %s %s%s" % (family, end, address, port_match) for end in ("saddr", "daddr"))
+    if "mac" in link:
+        source = "ether saddr %s%s" % (link["mac"], port_match)
     matches = []
     if link.get("class"):
         matches.append(("output", destination, "queue %s" % link["class"]))

@@ -31,7 +31,7 @@ import time
 import traceback
 from typing import Any
 
-from onethrone.nemesis.injector import attached, faketime, linux, mapped_disk, net, packet_queues, wall_clock
+from onethrone.nemesis.injector import addresses, attached, faketime, linux, mapped_disk, net, packet_queues, wall_clock
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family
 from onethrone.nemesis.injector.volume import unmount
@@ -180,6 +180,7 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     while time.monotonic() < until and family.members(helpers=True):
         time.sleep(0.05)
     stuck.extend("our server cannot be killed (process %d)" % pid for pid in family.destroy())
+    stuck.extend(filter(None, [addresses.why_not_restored()]))
     for path in state.get("mounts", []):
         unmount(path)
     mapped_disk.remove(state.get("disk"))
