@@ -246,7 +246,7 @@ class FaultState:
         self._merge_faults(op)
         if before == (self.possible, self.sure, self.verified, self.explaining, self.small.effects):
             return False
-        if op.type == "ok" and value.step == "stop" and (restarted := possible & ~self.possible & self.effects.downs):
+        if op.type == "ok" and value.step != "start" and (restarted := possible & ~self.possible & self.effects.downs):
             self._set_running(restarted, True)  # that is verified, whether or not they report it
         if paused := self.effects.stalled(self.possible) & ~self.effects.stalled(possible):
             self.paused_at.update(dict.fromkeys(self.effects.hosts_in(paused), op.time))

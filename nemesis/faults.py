@@ -51,7 +51,7 @@ import msgspec
 from onethrone.nemesis import grudges, kinds, targets
 from onethrone.nemesis.kinds import backends
 from onethrone.nemesis.kinds.backends import Backend
-from onethrone.nemesis.kinds.interface import CONVERGED, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import CONVERGED, Change, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.targets import ClusterView
 
 _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
@@ -214,12 +214,17 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         return self.kind.effects(self.hosts, self.grudge, self.fault.params)
 
     @property
+    def change(self) -> Change | None:
+        """Its step between start and stop, if it has one."""
+        return self.kind.change(self.fault, self.hosts, self.grudge)
+
+    @property
     def limited_effects(self) -> Effects:
         """What counts against the limits (`nemesis.limits`)."""
         return self.effects or ([{"down": list(self.hosts)}] if self.kind.hides_server else [])
 
     def value(self, step: str) -> dict[str, Any]:
-        """The value of the history op for `step`: "start" or "stop"."""
+        """The value of the history op for `step`: "start", "change" or "stop"."""
         fault = self.fault
         value: dict[str, Any] = {"fault": fault.id, "step": step, "hosts": list(self.hosts)}
         if fault.targets:
@@ -232,7 +237,8 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         value |= self.kind.history_fields(fault.params)
         if (size := self.kind.size(fault.params)) is not None and step == "start":
             value["size"] = {name: round(amount, 9) for name, amount in size.items()}
-        value["effects"] = self.effects if step == "start" else []
+        change = self.change if step == "change" else None
+        value["effects"] = self.effects if step == "start" else change.effects if change else []
         return value
 
     def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:

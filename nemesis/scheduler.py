@@ -27,6 +27,9 @@ simulated world, and both write the same history.  The rules:
 8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
 9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 
+A fault may have one more step between the two, a `change` (`Kind.change`).  It is tried once, and the stop waits for
+its answers.
+
 A server that two faults hold is released when the last of them is over; the hosts ensure that.
 
 A fault with `when` waits for an event.  When it is due, the hosts of the servers that it names are *armed* (`Arm`).
@@ -64,7 +67,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
@@ -74,7 +77,7 @@ from onethrone.nemesis.timeline import START, STOP, WAIT, TimelineEntry, entries
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""
 
-ARM = "arm"
+ARM, CHANGE = "arm", "change"
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 
@@ -112,7 +115,7 @@ class RecordOp(NamedTuple):
 
 
 class Dispatch(NamedTuple):
-    """Start or stop the fault on all of its hosts, and pass their answers to `on_answers`.
+    """Start, change or stop the fault on all of its hosts, and pass their answers to `on_answers`.
 
     The hosts in `done` have applied their part already.
     """
@@ -160,7 +163,14 @@ class StopAfter(NamedTuple):
     for_s: float
 
 
-Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter]
+class ChangeAfter(NamedTuple):
+    """Call `on_change_due` after `after_s`, or when the schedule is over."""
+
+    resolved: ResolvedFault
+    after_s: float
+
+
+Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter | ChangeAfter]
 
 
 class _ActiveFault:
@@ -173,6 +183,8 @@ class _ActiveFault:
         self.self_started: dict[str, HostAnswer] = {}
         """What hosts answered that did their part when the event came."""
         self.in_force = False
+        self.changing = False
+        """Its hosts have not answered yet to its change."""
         self.stopping = False
         """Its hosts were sent its stop: it is over, or did not come into effect everywhere."""
         self.stop_due = False
@@ -271,6 +283,8 @@ class NemesisScheduler:
     def on_answers(self, fault_id: str, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         """The commands after all hosts have answered the fault's last `Dispatch`, `took_ms` after it."""
         active = self._active[fault_id]
+        if active.changing:
+            return self._on_change_answers(active, answers)
         return (
             self._on_stop_answers(active, answers)
             if active.stopping
@@ -298,7 +312,18 @@ class NemesisScheduler:
     def on_timer(self, fault_id: str) -> Commands:
         """The commands for the end of a `Retry` or a `StopAfter`."""
         active = self._active.get(fault_id)
+        if active is not None and active.changing:
+            return self._stop(fault_id)
         return [] if active is None or active.stop_pending else self._undo(active)
+
+    def on_change_due(self, fault_id: str) -> Commands:
+        """The commands for the end of a `ChangeAfter`."""
+        active = self._active.get(fault_id)
+        if active is None or active.stopping:
+            return []
+        active.changing, resolved = True, active.resolved
+        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(CHANGE), None, resolved)
+        return [invoke, Dispatch(resolved, CHANGE)]
 
     def undo_all(self) -> Commands:
         """The commands for the end, whenever that comes: stop every fault that is not being stopped yet."""
@@ -338,6 +363,7 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
+        self_started &= KINDS[fault.kind].starts_on_host
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -407,6 +433,8 @@ class NemesisScheduler:
             commands: Commands = [self._start_op("ok", active, **details)]
             if active.stop_due:
                 return commands + self._undo(active)
+            if change := resolved.change:
+                commands.append(ChangeAfter(resolved, change.after_s))
             lasts_s = resolved.fault.for_s
             return (
                 [*commands, StopAfter(resolved, lasts_s)]
@@ -420,6 +448,12 @@ class NemesisScheduler:
         self._deactivate(active)
         return [self._start_op("fail", active, error)]
 
+    def _on_change_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer]) -> Commands:
+        active.changing, resolved, error = False, active.resolved, _errors(answers)
+        value = resolved.value(CHANGE) | {"evidence": {host: own.verified for host, own in answers.items() if own.ok}}
+        op = RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
+        return [op, *self._undo(active)] if active.stop_due else [op]
+
     def _stop(self, fault_id: str) -> Commands:
         active = self._active.get(fault_id)
         self._stop_due.add(fault_id)
@@ -427,7 +461,7 @@ class NemesisScheduler:
             self._broken.pop(fault_id, None)
             return []
         active.stop_due = True
-        return self._undo(active) if active.in_force and not active.stopping else []
+        return self._undo(active) if active.in_force and not (active.stopping or active.changing) else []
 
     def _undo(self, active: _ActiveFault) -> Commands:
         active.stopping = active.stop_pending = True

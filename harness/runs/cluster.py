@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +21,7 @@ from onethrone.harness import UnusableHosts, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import clock_permission, privileges, reachability
+from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
@@ -42,6 +44,7 @@ class Cluster:
 
     remotes: dict[str, Remote]
     addresses: Mapping[str, tuple[str, ...]]
+    """Those with which the run begins.  Faults name hosts by these, even after a move."""
     capabilities: Mapping[str, Mapping[str, str]]
     privilege: dict[str, str]
     """What a command on the host begins with to run as root: "" or "sudo -n "."""
@@ -51,6 +54,12 @@ class Cluster:
     """Whether the run's files stay on the hosts."""
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
+    book: AddressBook = field(default_factory=AddressBook)
+
+    @property
+    def current_addresses(self) -> Mapping[str, tuple[str, ...]]:
+        """Like `addresses`, as a view that follows every move."""
+        return ChainMap(self.book.moved, dict(self.addresses))
 
     def hosts_with(self, backend: Backend) -> list[str]:
         """The hosts that have this back end."""

@@ -38,6 +38,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import names, releases
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.intake import EVENTS, HEARTBEATS, Intake
+from onethrone.harness.runs.moves import Moves
 from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.harness.runs.probation import Probations
 from onethrone.harness.runs.releases import Release
@@ -130,6 +131,7 @@ class Deployment:
         self._power_faults = PowerFaults(
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
+        self._moves = Moves(cluster, self._injectors, self._servers, directory)
         self._seed = plan.seed
         self._stop_s, self._step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
@@ -138,7 +140,7 @@ class Deployment:
         self._probations = Probations(system.profile(), monitor, self._injectors.send_all, self.intake.fail)
         self._status_poller = StatusPoller(
             {host: server.status for host, server in self._servers.items() if server.status},
-            cluster.addresses,
+            cluster.current_addresses,
             self.intake.sid_by_identity,
             lambda host, *target: cluster.remotes[host].forward(*target),
             monitor,
@@ -417,6 +419,8 @@ class Deployment:
         requests = {host: self._completed(host, request) for host, request in requests.items()}
         if any(_is_for_power_command(request) for request in requests.values()):
             return self._power_faults.send_all(requests)
+        if self._moves.handles(requests):
+            return self._moves.send_all(requests, deadline_s)
         self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
         requests = {host: self._probations.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)

@@ -19,7 +19,7 @@ class Endpoints:
     def __init__(self, cluster: Cluster, system: System) -> None:
         self._system = system
         self._profile = system.profile()
-        self._addresses = cluster.addresses
+        self._addresses = cluster.current_addresses
         self._remotes = {name: Remote(name, own.ssh_config, ssh=own.ssh) for name, own in cluster.remotes.items()}
         self._forwarder = Forwarder(self._connect)
 

@@ -48,7 +48,7 @@ from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.kinds.backends import RELEASES
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
-from onethrone.nemesis.scheduler import Commands, RecordOp
+from onethrone.nemesis.scheduler import CHANGE, Commands, RecordOp
 from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
 from onethrone.nemesis.timeline import PHASE, START, STOP, ScheduleCursor, TimelineEntry
 
@@ -316,7 +316,7 @@ class LiveNemesis(NemesisDriver):
 
         def begin() -> Commands:
             view = self._view()
-            fault = replace(request, id=f"f{self._requests + 1}", for_s=DURATION_MAX_S)
+            fault = replace(request, id=f"f{self._requests + 1}", for_s=request.for_s or DURATION_MAX_S)
             protected = frozenset(self._live_faults.plan.nemesis.never)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
             self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
@@ -479,7 +479,9 @@ class LiveNemesis(NemesisDriver):
             if op.resolved is None:
                 continue
             tracked = self._by_part[op.resolved.fault.id]
-            if op.type == "invoke":
+            if op.value["step"] == CHANGE:
+                tracked.error = tracked.error or op.error or ""
+            elif op.type == "invoke":
                 (self._on_start if op.value["step"] == START else self._on_stop)(tracked, op)
             elif op.value["step"] == START:
                 tracked.verified |= op.type == "ok"

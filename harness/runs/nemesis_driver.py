@@ -34,13 +34,15 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import Watch
-from onethrone.nemesis.faults import Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
+from onethrone.nemesis.faults import KINDS, Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     ARM,
+    CHANGE,
     Arm,
+    ChangeAfter,
     Commands,
     Dispatch,
     HostAnswer,
@@ -68,7 +70,7 @@ SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
 """Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
-Step = Dispatch | Arm | Retry | StopAfter
+Step = Dispatch | Arm | Retry | StopAfter | ChangeAfter
 
 
 class _SharedWatch:
@@ -130,7 +132,7 @@ class NemesisDriver:
         self._objection = objection
         self._send_all = send_all
         self._arm = arm
-        self._triggered = sum(fault.when is not None for fault in schedule.faults)
+        self._timed = sum(bool(fault.when or KINDS[fault.kind].change(fault, (), {})) for fault in schedule.faults)
         self._finished = threading.Event()
         self._disarm = threading.Event()
         """Set while hosts must not begin faults by themselves."""
@@ -155,8 +157,8 @@ class NemesisDriver:
 
     def run(self) -> None:
         """Walk through the timeline, then undo what is left."""
-        # A fault that waits for an event has a thread while it waits and lasts; no more are made than wait at once.
-        with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
+        # A fault with an event or a change has a thread while it waits for them; no more are made than wait at once.
+        with ThreadPoolExecutor(STEPS_AT_ONCE + self._timed, thread_name_prefix="nemesis") as pool:
             try:
                 self._walk(pool, self.cursor)
             finally:
@@ -335,19 +337,24 @@ class NemesisDriver:
     def _run_step(self, step: Step) -> None:
         """In a thread: the step, and the ones that follow from the answers to it."""
         fault = step.fault if isinstance(step, Arm) else step.resolved.fault
-        steps = [step]
+        steps, began = [step], time.monotonic()
         with self._catching(f"{fault.id} {fault.kind}"):
             while steps:
                 step = steps.pop(0)
                 if isinstance(step, Dispatch):
                     steps += self._decide(self._send(step))
+                    began = time.monotonic() if step.step == START else began
                 elif isinstance(step, Arm):
                     steps += self._decide(self._await_trigger(step))
+                    began = time.monotonic()
+                elif isinstance(step, ChangeAfter):
+                    self._finished.wait(step.after_s)
+                    steps[:0] = self._decide(lambda: self._scheduler.on_change_due(fault.id))
                 elif isinstance(step, Retry) and self._recorder.failed.wait(step.after_s):
                     return
                 else:
                     if isinstance(step, StopAfter):
-                        self._finished.wait(step.for_s)
+                        self._finished.wait(began + step.for_s - time.monotonic())
                         self._hold_while_late()
                     steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
 
@@ -375,6 +382,8 @@ class NemesisDriver:
         """Sends, and returns how to ask the scheduler what to do about the answers."""
         resolved, origin_ns = send.resolved, self._recorder.origin_ns
         requests = resolved.requests(self._addresses) if send.step == START else resolved.undo(self._addresses)
+        if send.step == CHANGE and (change := resolved.change):
+            requests = change.requests
         requests = {host: request for host, request in requests.items() if host not in send.done}
         sent_ns = time.monotonic_ns()
         answers = self._request(resolved.fault, requests, lambda: self._send_all(requests, STEP_DEADLINE_S))
@@ -423,6 +432,8 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     short = f"{resolved.fault.id} {resolved.fault.kind}"
     if op.type == "invoke":
         return ""
+    if step == CHANGE:
+        return f"{short}: {op.error or resolved.kind.describe_change(list(resolved.hosts))}"
     if step == STOP:
         measured = describe_measurements(op.f, op.value["evidence"])
         return (

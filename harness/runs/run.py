@@ -437,7 +437,7 @@ class _Run:
         if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, cluster, directory)
-        ensemble = ensemble_of(self.plan, nodes_of(cluster, directory))
+        ensemble = dataclasses.replace(ensemble_of(self.plan, nodes_of(cluster, directory)), owners=cluster.book.owners)
         return system_of(self.plan, ensemble), ensemble
 
 

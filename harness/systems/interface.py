@@ -68,7 +68,8 @@ class Node:
     Attributes:
         host: The name of its host, such as `n1`.  A host runs one server, so this also names the server.
         sid: Its server id in the history, counting from 1.
-        address: The address at which its peers reach it.  Empty before hosts exist.
+        address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
+            host puts the new one in its place in the server's own command and files.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
         name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
@@ -113,6 +114,7 @@ class Ensemble:
         found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
         is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
             `Node.address`, too.
+        owners: For each address that a `new-address` fault has given out so far, its host.  See `host_at`.
     """
 
     nodes: Mapping[str, Node]
@@ -122,6 +124,19 @@ class Ensemble:
     bug: str = ""
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
     is_store: bool = False
+    owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+
+    def host_at(self, address: str) -> str | None:
+        """Find the host of an address in a log.  Call it for each line, since hosts may move.
+
+        Args:
+            address: An IP address.
+
+        Returns:
+            The host that has it now, or else had it last.  None if it is not one of this ensemble's.
+        """
+        host = self.owners.get(address) or next((n.host for n in self.nodes.values() if n.address == address), None)
+        return host if host in self.nodes else None
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Translate host names to server ids.
@@ -549,6 +564,7 @@ class ServerSpec:
             `("prlimit", "--nofile=256", "--")`.  The server starts through them.
         logs: The files to copy into the run's folder when the run finishes.
         data_dir: The directory in which it stores everything.  Faults of disks and data need this.
+        generated_files: Configuration files that its command creates, and that may have `Node.address`.
         own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
         hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
@@ -591,6 +607,7 @@ class ServerSpec:
     wrappers: Sequence[Sequence[str]] = ()
     logs: Sequence[str] = ()
     data_dir: str = ""
+    generated_files: Sequence[str] = ()
     own_logs: Sequence[str] = ()
     hostname: str = ""
     client_port: int = 0

@@ -30,7 +30,7 @@ from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
-from onethrone.nemesis.injector.addresses import check_book, mac_of, write_hosts_file
+from onethrone.nemesis.injector.addresses import check_book, mac_of
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
@@ -553,6 +553,65 @@ class KillAction(Action):
                     server.down.update(holders)
                     problems.append(str(error))
         return _raise_problems(problems)
+
+
+class MoveAction(Action):
+    """The server is killed, and the host is cut off until it has another address (`harness.runs.moves`).
+
+    The fault holds the server down, so `KillAction` starts it, unless the request `arrive` has done so earlier.
+    The request `addresses` starts no fault.  It has the `book` (`nemesis.injector.addresses`), all `addresses` by host,
+    this host's `home` address, and the server's `files`.
+    """
+
+    do = "move"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"addresses": self._follow, "arrive": self._arrive}
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        """The kill comes first, so that the peers see their connections end."""
+        fault_id, server = request["fault"], self.host.server(request)
+        if server.attached:
+            raise Refused("the server is somebody else's, so its host never moves")
+        server.down.add(fault_id)
+        self.held[fault_id] = server
+        verified = yield from server.kill("kill")
+        return {**verified, **set_net(self.host, fault_id, net.NetFault({}, isolate=True))}
+
+    def _follow(self, request: dict[str, Any]) -> Operation:
+        book, home, own = check_book(request.get("book")), request.get("home"), self.host.address
+        self.host.rules.follow(book)
+        if home in book and book[home] != own.current:
+            own.files = request.get("files", [])
+            own.move(home, book[home])
+            self.host.notify("address", address=own.current)
+        self.host.names.claim()
+        self.host.update_watchdog()
+        yield from self.host.names.set_records({"addresses": request.get("addresses")})
+        return {"address": own.current or home}
+
+    def _arrive(self, request: dict[str, Any]) -> Operation:
+        fault_id = request["fault"]
+        if fault_id not in self.held:
+            raise Refused("%s does not hold this host" % fault_id)
+        server = self.held[fault_id]
+        self.host.address.announce()
+        self.host.rules.set(fault_id, None)
+        server.down.discard(fault_id)
+        try:
+            return (yield from self.host.bring_up(server))
+        except (Refused, OSError):
+            server.down.add(fault_id)  # the end of the fault tries again
+            raise
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """In a swap, the other host may have answered for our address after we first announced it."""
+        yield from ()
+        if fault_id not in self.held:
+            return {}
+        self.host.address.announce()
+        del self.held[fault_id]
+        return {"address": self.host.address.current} if self.host.address.current else {}
 
 
 class PowerCutAction(Action):

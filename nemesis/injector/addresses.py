@@ -2,15 +2,15 @@
 
 The model.  A host begins with its *home* address.  The controller's requests and the server's definition always name
 hosts by that one, however often they have moved.  Every host has a copy of the run's address book, which says where
-each one is now.  The firewall (`nemesis.injector.net`), /etc/hosts and the server's command follow the book.
+each one is now.  The firewall (`nemesis.injector.net`), the resolver and the server's command follow the book.
 
 The rules:
 
 1.  A lab derives a host's MAC from its home address, and the MAC never changes.
 2.  At each start, the server gets the current address wherever its command, its environment or its files have an
     earlier one of this host.  A pod gets its address from the downward API in the same way.
-3.  Whatever changes is first marked with what it was: the device by its alias, a line of /etc/hosts by a comment.  So
-    `restore` needs no state, and works after any death.
+3.  Before a host moves, the alias of its device gets the home address.  So `restore` needs no state, and works after
+    any death.
 4.  A host announces its address by ARP.  Otherwise its peers would keep sending to the host that had it before.
 
 Example:
@@ -28,14 +28,13 @@ import os
 import re
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.errors import Refused
 
 DEVICE, PREFIX_BITS = "eth0", 24
-HOSTS_FILE = "/etc/hosts"
 MARK = "onethrone: was "
 FILE_MAX_BYTES = 1 << 20
 """A larger file is no configuration."""
@@ -113,33 +112,14 @@ def _replaced(value: Any, old: Iterable[str], new: str) -> Any:
     return replace_addresses(value, old, new) if isinstance(value, str) else value
 
 
-def write_hosts_file(book: dict[str, str]) -> None:
-    """Make /etc/hosts say what the book says.  Raises OSError."""
-    _rewrite(HOSTS_FILE, "".join(_hosts_lines(_read(HOSTS_FILE), book)))
-
-
-def _hosts_lines(text: str, book: dict[str, str]) -> Iterator[str]:
-    for line in text.splitlines():
-        entry, _, home = line.partition(" # " + MARK)
-        address, space, names = entry.partition(" ")
-        home = home or address
-        yield "%s %s # %s%s\n" % (book[home], names, MARK, home) if home in book else home + space + names + "\n"
-
-
 def restore() -> list[str]:
-    """Undo every move that this host has made or noted.  Returns what was undone.  Raises Refused and OSError."""
-    undone = []
-    if MARK in _read_if_there(HOSTS_FILE):
-        write_hosts_file({})
-        undone.append("addresses in %s" % HOSTS_FILE)
-    alias = _read_if_there(_ALIAS).strip()
-    if alias.startswith(MARK):
-        _assign(alias[len(MARK) :])
-        linux.run("ip", "link", "set", DEVICE, "alias", "")
-        undone.append("address of %s" % DEVICE)
-    if undone:  # a peer that is restored later answers for the address that it is about to lose
-        linux.run("ip", "neighbor", "flush", "dev", DEVICE)
-    return undone
+    """Give the host its home address back, if it has moved.  Returns what was undone.  Raises Refused and OSError."""
+    alias = _read(_ALIAS).strip() if os.path.exists(_ALIAS) else ""
+    if not alias.startswith(MARK):
+        return []
+    _assign(alias[len(MARK) :])
+    linux.run("ip", "link", "set", DEVICE, "alias", "")
+    return ["address of %s" % DEVICE]
 
 
 def why_not_restored() -> str:
@@ -177,15 +157,8 @@ def _read(path: str) -> str:
         return file.read().decode("latin-1")
 
 
-def _read_if_there(path: str) -> str:
-    try:
-        return _read(path)
-    except OSError:
-        return ""
-
-
 def _rewrite(path: str, text: str) -> None:
-    """In place, since the file may be a mount, or mounted in a container.  It is never empty on the way."""
+    """In place, so that it keeps its owner and its mode."""
     if text != _read(path):
         with open(path, "r+b") as file:
             file.write(text.encode("latin-1"))

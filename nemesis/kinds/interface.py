@@ -190,6 +190,20 @@ class FaultTemplate(NamedTuple):
     rank: int = 100
 
 
+class Change(NamedTuple):
+    """A step after which a fault has other effects.
+
+    Attributes:
+        after_s: Seconds from its verified start.  If the fault stops earlier, there is no such step.
+        requests: What hosts have to do then, by host.
+        effects: Its effects from then on.
+    """
+
+    after_s: float
+    requests: dict[str, Request]
+    effects: Effects
+
+
 class Kind:
     """A kind of fault.  Subclasses set the attributes and override what differs."""
 
@@ -239,6 +253,9 @@ class Kind:
 
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
+
+    starts_on_host: ClassVar[bool] = True
+    """Whether a host that sees the event of a trigger can start it alone.  Otherwise the controller starts it then."""
 
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
@@ -341,6 +358,10 @@ class Kind:
         """
         raise NotImplementedError
 
+    def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
+        """The step between its start and its stop, if a resolved fault has one.  The arguments are as for `requests`."""
+        return None
+
     def size(self, params: Params) -> dict[str, float] | None:
         """How much it disturbs each link, clock, disk or CPU that it hits.  A small fault excuses nothing.
 
@@ -427,6 +448,10 @@ class Kind:
             A clause without a capital or a period, such as "n1 is killed".
         """
         raise NotImplementedError
+
+    def describe_change(self, hosts: list[str]) -> str:
+        """Like `describe`, for the step `change`."""
+        return "it changes"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         """Say what the fault changed on one host, if its parameters leave that open.

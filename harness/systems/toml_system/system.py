@@ -214,6 +214,7 @@ class TomlSystem:
             logs=(LOG, commands_on_host.CLIENTS_LOG) if file.clients else (LOG,),
             check_log=(*argv, commands_on_host.CHECK_LOG) if file.log_files and not self._attached else (),
             data_dir=data_dir and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir)),
+            generated_files=[f"{commands_on_host.WORKING_DIRECTORY}/{name}" for name in file.files],
             own_logs=[
                 posixpath.relpath(posixpath.join(folder, fill(name, values)), directory) for name in file.log_files
             ],

@@ -661,7 +661,7 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
     for effect in faults.sure:
         if effect[0] == "down":
             runs[effect[1]], states[effect[1]] = False, None
-    if is_stopped(op):
+    if host == "nemesis" and op["type"] == "ok" and value["step"] in ("change", "stop"):
         for kind, *of in last.faults.possible - faults.possible:
             if kind == "down":
                 states[of[0]] = states[of[0]] if runs[of[0]] else None
