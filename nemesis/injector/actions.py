@@ -30,6 +30,7 @@ from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
+from onethrone.nemesis.injector.addresses import check_book, mac_of
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
@@ -153,18 +154,21 @@ class NetAction(Action):
             if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
-        packet_queues.check_routes([address for address in links if address in request.get("routed", ())])
+        rules = self.host.rules
+        packet_queues.check_routes([rules.address_of(home) for home in links if home in request.get("routed", ())])
         fault = net.NetFault(links, port=port, clients=clients)
         if not self.host.rules.faults:
             self._impaired_since = time.monotonic()
         if request.get("backend") == BACKEND:
-            fault = fault._replace(line=self._start_line(request, fault))
+            fault = fault._replace(line=self._start_line(request, fault.following(rules.book)))
         else:
             fault = fault._replace(links=self._with_queues(fault_id, links))
         verified = set_net(self.host, fault_id, fault)
         if "backend" in request:
             verified["backend"] = request["backend"]
-        net.abort_refused(links, self.host.rules.control, port)
+        net.abort_refused(fault.following(rules.book).links, rules.control, port)
+        if moved := {rules.book[home]: mac_of(home) for home in links if home in rules.book}:
+            verified["moved_peers"] = moved
         if clients:
             verified["ports"] = clients.ports
         if fault_id in self.host.queues.faults:
@@ -203,14 +207,15 @@ class NetAction(Action):
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
         """The links, where each one that needs a queue is replaced by the class of a new queue."""
-        slow = {address: link for address, link in links.items() if set(link) & set(packet_queues.VERBS)}
+        homes = {self.host.rules.address_of(home): home for home in links}
+        slow = {address: links[home] for address, home in homes.items() if set(links[home]) & set(packet_queues.VERBS)}
         if not slow:
             return links
         planned = self.host.queues.plan(slow)
         self.host.update_watchdog(table=True, devices=[queue.device for queue in planned.values()])
         self.host.queues.add(fault_id, planned)
-        others = {address: link for address, link in links.items() if address not in slow}
-        return {**others, **{address: {"class": queue.classid} for address, queue in planned.items()}}
+        others = {home: links[home] for address, home in homes.items() if address not in slow}
+        return {**others, **{homes[address]: {"class": queue.classid} for address, queue in planned.items()}}
 
     def _toggle(self, fault_id: str, flap: dict[str, float]) -> None:
         """The timer of a flap: cuts or restores the links, until the fault is undone."""
@@ -230,7 +235,7 @@ class NetAction(Action):
         yield from ()
         verified: dict[str, Any] = {}
         if fault_id in self.host.rules.faults:
-            addresses = self.host.rules.faults[fault_id].links
+            addresses = map(self.host.rules.address_of, self.host.rules.faults[fault_id].links)
             verified.update(self.host.rules.set(fault_id, None))
             # TCP waits no longer than it has failed, and the kernel takes 20 ms to list its connections.
             may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000
@@ -548,6 +553,65 @@ class KillAction(Action):
                     server.down.update(holders)
                     problems.append(str(error))
         return _raise_problems(problems)
+
+
+class MoveAction(Action):
+    """The server is killed, and the host is cut off until it has another address (`harness.runs.moves`).
+
+    The fault holds the server down, so `KillAction` starts it, unless the request `arrive` has done so earlier.
+    The request `addresses` starts no fault.  It has the `book` (`nemesis.injector.addresses`), all `addresses` by host,
+    this host's `home` address, and the server's `files`.
+    """
+
+    do = "move"
+
+    def other_requests(self) -> dict[str, Handler]:
+        return {"addresses": self._follow, "arrive": self._arrive}
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        """The kill comes first, so that the peers see their connections end."""
+        fault_id, server = request["fault"], self.host.server(request)
+        if server.attached:
+            raise Refused("the server is somebody else's, so its host never moves")
+        server.down.add(fault_id)
+        self.held[fault_id] = server
+        verified = yield from server.kill("kill")
+        return {**verified, **set_net(self.host, fault_id, net.NetFault({}, isolate=True))}
+
+    def _follow(self, request: dict[str, Any]) -> Operation:
+        book, home, own = check_book(request.get("book")), request.get("home"), self.host.address
+        self.host.rules.follow(book)
+        if home in book and book[home] != own.current:
+            own.files = request.get("files", [])
+            own.move(home, book[home])
+            self.host.notify("address", address=own.current)
+        self.host.names.claim()
+        self.host.update_watchdog()
+        yield from self.host.names.set_records({"addresses": request.get("addresses")})
+        return {"address": own.current or home}
+
+    def _arrive(self, request: dict[str, Any]) -> Operation:
+        fault_id = request["fault"]
+        if fault_id not in self.held:
+            raise Refused("%s does not hold this host" % fault_id)
+        server = self.held[fault_id]
+        self.host.address.announce()
+        self.host.rules.set(fault_id, None)
+        server.down.discard(fault_id)
+        try:
+            return (yield from self.host.bring_up(server))
+        except (Refused, OSError):
+            server.down.add(fault_id)  # the end of the fault tries again
+            raise
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """In a swap, the other host may have answered for our address after we first announced it."""
+        yield from ()
+        if fault_id not in self.held:
+            return {}
+        self.host.address.announce()
+        del self.held[fault_id]
+        return {"address": self.host.address.current} if self.host.address.current else {}
 
 
 class PowerCutAction(Action):
