@@ -61,7 +61,7 @@ WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60
 
 KINDS: dict[str, Kind] = {}
 """Every kind of `nemesis.kinds`, by its name."""
-BACKENDS: dict[str, Backend] = {backends.RESOLVER.name: backends.RESOLVER}
+BACKENDS: dict[str, Backend] = {}
 """The back ends of all kinds, by their names."""
 
 _DRAW_ORDER = (
@@ -167,7 +167,7 @@ def kind_hint(word: str) -> str:
     harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
-    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as DNS or new members)"
+    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as new members)"
 
 
 def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
@@ -226,7 +226,7 @@ class ResolvedFault(msgspec.Struct, frozen=True):
             value["targets"], value["reason"] = list(self.targets), self.reason
         if fault.shape:
             value["shape"] = fault.shape
-        if self.grudge:
+        if self.grudge and not self.kind.target_param:  # readers take a grudge for links that are cut
             value["grudge"] = self.grudge
         value |= fault.params
         value |= self.kind.history_fields(fault.params)
@@ -351,6 +351,9 @@ def _check_params(fault: Fault, kind: Kind) -> None:
 def _value_problem(param: Param, value: Any) -> str:
     if param.choices:
         return "" if value in param.choices else f"is none of: {', '.join(param.choices)}"
+    if param.target:
+        problem = targets.problem(value) if isinstance(value, str) and value else "it needs a text such as followers"
+        return problem and f"is not a target: {problem}"
     if param.text:
         return "" if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
     is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
@@ -365,6 +368,11 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         stores = [server for server in view.servers if server not in view.candidates]
+        if name := KINDS[fault.kind].target_param:
+            others = _others(fault.params[name], view, rng) if name in fault.params else stores or view.servers
+            if hosts and not others:
+                return ResolvedFault(fault, (), (), f"{name} = {fault.params[name]}")
+            return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
         return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, stores, view.candidates))
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
@@ -373,6 +381,11 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
         fault.shape, hosts if names_both_ends else _within_shape(fault.shape, view, hosts), hosts, rng
     )
     return ResolvedFault(fault, tuple(server for server in view.servers if server in links), hosts, reason, links)
+
+
+def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]:
+    """The servers that a parameter names.  Nothing is done on their hosts, so they may be broken or protected."""
+    return targets.pick(target, msgspec.structs.replace(view, broken=frozenset(), protected=frozenset()), rng).hosts
 
 
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:

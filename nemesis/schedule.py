@@ -316,7 +316,13 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 def _names(fault: Fault) -> list[str]:
     """The words, hosts and references by which a fault chooses servers."""
-    return target_lists.names(fault.targets) + target_lists.names(fault.when.server if fault.when else "")
+    lists = (fault.targets, fault.when.server if fault.when else "", *_target_params(fault).values())
+    return [name for targets in lists for name in target_lists.names(targets)]
+
+
+def _target_params(fault: Fault) -> dict[str, str]:
+    name = KINDS[fault.kind].target_param if fault.kind in KINDS else ""
+    return {name: fault.params[name]} if isinstance(fault.params.get(name), str) else {}
 
 
 def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
@@ -328,7 +334,9 @@ def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
             rewritten.append(fault)
             continue
         when = fault.when and msgspec.structs.replace(fault.when, server=heirs.keep("", fault.when.server))
-        rewritten.append(msgspec.structs.replace(fault, targets=heirs.keep(fault.id, fault.targets), when=when))
+        targets = heirs.keep(fault.id, fault.targets)
+        params = fault.params | {name: heirs.keep("", own) for name, own in _target_params(fault).items()}
+        rewritten.append(msgspec.structs.replace(fault, targets=targets, when=when, params=params))
     return rewritten
 
 

@@ -401,6 +401,7 @@ class NemesisScheduler:
                 "began": {host: began_ns for began_ns, _, host in began},
                 "in_place_ms": round(took_ms, 3),
             }
+            details |= resolved.kind.verified_fields(resolved.fault.params, details["evidence"])
             if active.event is not None:
                 details["late_ms"] = round((max(answer.done for answer in answers.values()) - active.event[1]) / 1e6, 3)
             active.in_force = True

@@ -41,6 +41,7 @@ from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
+from onethrone.nemesis.injector.resolver import name_of
 from onethrone.nemesis.limits import Limits
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
@@ -98,9 +99,9 @@ def system_name(plan: Plan) -> str:
 
 
 def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble:
-    """Who takes part; without `nodes`, as it is known before there are hosts."""
+    """Who takes part; without `nodes`, as it is known before there are hosts, which may have names."""
     if nodes is None:
-        nodes = {name: Node(name, sid) for sid, name in enumerate(host_names(plan), 1)}
+        nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(host_names(plan), 1)}
     ensemble = plan.ensemble
     return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug)
 

@@ -101,7 +101,8 @@ def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
 def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
     node = ensemble.nodes[host]
     system = {"system": profile.systems[host]} if host in profile.systems else {}
-    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **system}
+    name = {"name": node.name} if node.name and node.address else {}
+    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **name, **system}
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:

@@ -90,6 +90,9 @@ class AttachedDeployment(Deployment):
         self._discovered_ns = time.monotonic_ns()
         """Before any injector starts, and so before every time that a line of a log can get."""
 
+    def set_names(self, deadline_s: float) -> None:
+        """Nothing: the servers' names are their owner's."""
+
     def start_servers(self, deadline_s: float) -> None:
         """Follow the servers' logs, and attach to them.  Raises HostError.
 

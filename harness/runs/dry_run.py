@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
+from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
@@ -97,7 +98,12 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
     if not (plan.attach.enabled and connect):
-        ensemble = ensemble_of(plan, {name: Node(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
+        has_names = spec.scheme == PROVISIONER.scheme
+        nodes = ensemble_of(plan).nodes.values()
+        ensemble = ensemble_of(
+            plan,
+            {node.host: Node(node.host, node.sid, "", directory, node.name if has_names else "") for node in nodes},
+        )
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
         addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}

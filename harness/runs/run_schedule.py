@@ -32,7 +32,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
+from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -139,6 +139,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     own.
     """
     system_name, candidates = system.profile().name, system.profile().candidates
+    uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
+    by_address = f"{system_name} knows its servers by their addresses, not by names"
     capabilities = {}
     for name, of_host in of_hosts.items():
         server = system.server(name)
@@ -155,6 +157,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
+        own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
 

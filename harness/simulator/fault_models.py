@@ -22,13 +22,16 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
+from onethrone.harness.simulator.network import WrongName
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.faults import Fault, ResolvedFault
 from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
+from onethrone.nemesis.injector.resolver import name_of
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.cpu_throttle import period_ms
+from onethrone.nemesis.kinds.dns import STALE, stale_addresses
 from onethrone.nemesis.kinds.interface import Params
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
@@ -426,6 +429,33 @@ class RefusingLinks(Partition):
     def disturb_paths(self, resolved: ResolvedFault, host: SimulatedHost, paths: list[Path]) -> None:
         super().disturb_paths(resolved, host, paths)
         self.world.network.reset_links(paths)
+
+
+class WrongNames(FaultModel):
+    """The host's dials of some peers fail or are late.  Its own name does not matter, and no address is swapped."""
+
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
+        self._wrong: dict[tuple[str, str], WrongName] = {}
+        """By fault and host."""
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        params, named = resolved.fault.params, resolved.grudge[host.name]
+        wrong = WrongName(params["answer"], round(params.get("delay_s", 0) * SECOND))
+        self._wrong[resolved.fault.id, host.name] = wrong
+        for other in named:
+            self.world.network.wrong_names.setdefault((host.name, other), []).append(wrong)
+        evidence: Evidence = {"names": {name_of(other): other for other in named}}
+        if wrong.answer == STALE:
+            addresses = {name: [address] for address, name in self.world.at_address.items()}
+            evidence |= {"addresses": stale_addresses(params, named, addresses), "owners": dict.fromkeys(named)}
+        done(evidence)
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        wrong = self._wrong.pop((resolved.fault.id, host.name))
+        for other in resolved.grudge[host.name]:
+            self.world.network.wrong_names[host.name, other].remove(wrong)
+        done({"lookups": wrong.met})
 
 
 class HeldLinks(LinkFault):

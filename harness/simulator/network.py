@@ -16,6 +16,7 @@ overtakes the one before it on its pipe.  The rules, as in TCP over a network th
 5.  The kernel accepts connections even for a paused server.  The server learns of a connection with its first
     complete message, and closes one on which no message arrived in time.
 6.  What arrives for an end that was closed is answered with a reset.
+7.  Each dial looks its peer's name up.  A failed lookup ends it at once; silence or a stale address, at its deadline.
 """
 
 from __future__ import annotations
@@ -45,6 +46,15 @@ HEADERS = 66
 """Bytes of Ethernet, IP and TCP around a message."""
 
 
+class WrongName:
+    """What a fault makes of one host's lookups of another, and how many it has met.  `delay` is in nanoseconds."""
+
+    def __init__(self, answer: str, delay: int) -> None:
+        self.answer = answer
+        self.delay = delay
+        self.met = 0
+
+
 class Network:
     """All paths and connections of a world."""
 
@@ -70,6 +80,8 @@ class Network:
         self._parameters = parameters
         self._noise = random.Random(f"weather {seed}")  # another label would change every seed's run
         self._links: dict[SimulatedLink, None] = {}
+        self.wrong_names: dict[tuple[str, str], list[WrongName]] = {}
+        """By the host that asks, and the one that it looks up."""
 
     def reseed(self, seed: int) -> None:
         self._delays.seed(f"network {seed}")
@@ -266,11 +278,25 @@ class Network:
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
         target = self.world.at_address[dial.address[0]]
         source = process.host.name
+        wrong = self.wrong_names.get((source, target))
         link = SimulatedLink(dial.port, self.paths[source, target], self.paths[target, source])
         link.dialer.conn = dial.conn
         link.dialer.open_for(process)
         process.conns[dial.conn] = link.dialer
-        self.syn(link, target, self.world.now + dial.timeout_ms * MS)
+        deadline = self.world.now + dial.timeout_ms * MS
+        if not wrong:
+            self.syn(link, target, deadline)
+            return
+        for name in wrong:
+            name.met += 1
+        answers = {name.answer for name in wrong}
+        answered = min(self.world.now + 1 + sum(name.delay for name in wrong), deadline)
+        if answers == {"slow"}:
+            self.world.at(answered, self.syn, link, target, deadline)
+        elif "timeout" in answers or answers.isdisjoint(("nxdomain", "servfail")):
+            self.world.at(deadline, self.syn, link, target, deadline)
+        else:
+            self.world.at(answered, self.lose, link.dialer, "Name or service not known")
 
     def syn(self, link: SimulatedLink, target: str, deadline: int) -> None:
         """One attempt of a dial, and the next one if there is no answer."""

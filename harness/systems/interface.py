@@ -85,11 +85,6 @@ class Node:
         return self.name or self.peer_address
 
     @property
-    def listen_address(self) -> str:
-        """What the server should bind.  A host with a name may get another address, so this is then all of them."""
-        return "0.0.0.0" if self.name else self.peer_address
-
-    @property
     def peer_address(self) -> str:
         """The address as it is written before `:PORT`, with IPv6 in brackets.  The host's name before hosts exist."""
         return f"[{self.address}]" if ":" in self.address else self.address or self.host

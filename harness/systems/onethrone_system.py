@@ -104,6 +104,7 @@ class Onethrone:
             },
             logs=("zoo.cfg", OUTPUT, EVENTS, JOURNAL),
             data_dir="data",
+            hostname=self._ensemble.nodes[host].name,
             events=EVENT_LINES,
             step_down=("python3", "-c", _CEDE, str(self._settings.client_port)),
             state_files=epoch_files.FILES,

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import signal
 import socket
@@ -65,6 +66,8 @@ FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 EXIT_S = 1.0
 """Seconds that a server gets to exit after its syncs failed.  Without the wait, it might exit just after the fault."""
+NAME_CACHE_S = 45.0
+"""Seconds for which a server may still exit after its own name was wrong: a hung lookup, and the JVM's cache."""
 
 Handler = Callable[[dict[str, Any]], Operation]
 
@@ -267,8 +270,11 @@ class NetAction(Action):
 class DnsAction(Action):
     """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.resolver`).
 
-    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  The request `names` starts no fault.
-    It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps the records that it does not mention.
+    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  `own` says that this host is one of
+    them.  Its server may then exit, because it cannot bind its name, and is restarted as a supervisor would do.
+
+    The request `names` starts no fault.  It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps
+    the records that it does not mention.
     """
 
     do = "dns"
@@ -287,13 +293,18 @@ class DnsAction(Action):
         self.held[fault_id] = request
         self.host.undo_commands.setdefault(fault_id, []).append(["rm", "-f", *names.files_of(fault_id)])
         self.host.update_watchdog()
+        for server in self.host.servers.values() if request.get("own") else ():
+            server.restarts_until = math.inf
         return (yield from names.begin(fault_id, request))
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         if fault_id not in self.held:
             return {}
         verified = yield from self.host.names.undo(fault_id)
-        self.held.pop(fault_id, None)
+        if self.held.pop(fault_id, {}).get("own") and not any(other.get("own") for other in self.held.values()):
+            for server in self.host.servers.values():
+                server.restarts_until = time.monotonic() + NAME_CACHE_S
+                server.restart_at = server.restart_at and time.monotonic()
         return verified
 
 

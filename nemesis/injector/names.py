@@ -69,7 +69,8 @@ class Names:
     def begin(self, fault_id: str, request: dict[str, Any]) -> Operation:
         """Put a fault in force."""
         answer, delay_s = request.get("answer"), request.get("delay_s")
-        fault = {"hosts": _hosts(request.get("hosts"), self._records["addresses"]), "answer": answer}
+        hosts = _hosts(request.get("hosts"), self._records["addresses"])
+        fault: dict[str, Any] = {"hosts": hosts, "answer": answer}
         if answer not in resolver.ANSWERS:
             raise Refused("answer: %r is none of %s" % (answer, ", ".join(resolver.ANSWERS)))
         if answer == "slow":
@@ -83,7 +84,16 @@ class Names:
         path, counts = self.files_of(fault_id)
         _remove([counts])
         resolver.write(path, fault)
-        return {"answers": (yield from self._verify(fault["hosts"]))}
+        return {"answers": (yield from self._verify(fault["hosts"])), **self._explain(fault)}
+
+    def _explain(self, fault: dict[str, Any]) -> dict[str, Any]:
+        """The names that the fault's hosts do not share, and for a stale answer who has each address now."""
+        hosts, shared = fault["hosts"], self._records["names"]
+        names = {name: own[0] for name, own in shared.items() if len(own) == 1 and own[0] in hosts}
+        names.update({resolver.name_of(host): host for host in hosts if host not in names.values()})
+        owner_of = {address: host for host, address in self._records["addresses"].items()}
+        owners = {host: owner_of.get(address) for host, address in fault.get("addresses", {}).items()}
+        return {"names": names, **({"addresses": fault["addresses"], "owners": owners} if owners else {})}
 
     def undo(self, fault_id: str) -> Operation:
         """End a fault, and count the lookups that it has met."""

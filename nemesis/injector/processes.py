@@ -90,6 +90,8 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
+        self.restarts_until = 0.0
+        """Until when it is started again after any exit of its own, on that clock."""
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
         self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
 
@@ -251,7 +253,7 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-        if (always_restarts and not requested) or "permitted_by" in details:
+        if (not requested and (always_restarts or time.monotonic() < self.restarts_until)) or "permitted_by" in details:
             self.plan_restart()
 
     def _on_supervisor_exit(self, code: int | None) -> None:
@@ -264,7 +266,8 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
-        return self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
+        by_design = self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
+        return by_design or time.monotonic() < self.restarts_until
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""

@@ -153,6 +153,7 @@ class Param(NamedTuple):
         optional: Whether a fault may leave it out.
         text: If it is free text, a regular expression that all of it must match.
         whole: Whether it is a whole number that names something, such as a port.  The shrinker does not round it.
+        target: Whether it is a target of `nemesis.targets`: the servers that the grudge lists for each host.
     """
 
     doc: str
@@ -162,6 +163,7 @@ class Param(NamedTuple):
     optional: bool = False
     text: str = ""
     whole: bool = False
+    target: bool = False
 
 
 PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
@@ -258,6 +260,11 @@ class Kind:
     def templates(self) -> tuple[FaultTemplate, ...]:
         """All its templates."""
         return self.deposing + self.others + self.permanent + self.long + self.restarting + self.alone
+
+    @property
+    def target_param(self) -> str:
+        """The name of its parameter that is a target; empty if it has none."""
+        return next((name for name, param in self.params.items() if param.target), "")
 
     @property
     def needs(self) -> str:
@@ -362,6 +369,10 @@ class Kind:
         Returns:
             JSON values by name.
         """
+        return {}
+
+    def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """Like `history_fields`, for the `ok` of its start.  `evidence` is what each host has read back."""
         return {}
 
     def requests(

@@ -167,6 +167,7 @@ def _result(log_check: LogCheck, findings: list[Finding]) -> SystemCheck:
 class _Server(msgspec.Struct):
     sid: int
     address: str | None = None
+    name: str = ""
 
 
 class _Run(msgspec.Struct):
@@ -182,7 +183,7 @@ def nodes_of_run(folder: Path) -> dict[str, Node]:
         raise UsageError(str(error)) from None
     except msgspec.ValidationError:
         raise UsageError("its history does not begin with the op `run`", where=str(folder)) from None
-    return {host: Node(host, server.sid, server.address or "") for host, server in ensemble.items()}
+    return {host: Node(host, server.sid, server.address or "", name=server.name) for host, server in ensemble.items()}
 
 
 def system_on(plan: Plan, nodes: Nodes) -> System:

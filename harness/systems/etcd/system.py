@@ -139,6 +139,7 @@ class Etcd:
             programs=[self._program()],
             logs=(CONFIG, LOG) if settings.config else (LOG,),
             data_dir="data",
+            hostname=self._nodes[host].name,
             events=EVENT_LINES,
             step_down=self._step_down(host),
             status=partial(_status, member.port if member else settings.client_port),
@@ -191,10 +192,10 @@ class Etcd:
         return {
             "name": host,
             "data-dir": f"{node.directory}/data",
-            "listen-peer-urls": self._peer_url(node),
+            "listen-peer-urls": f"http://{node.peer_address}:{settings.peer_port}",
             "initial-advertise-peer-urls": self._peer_url(node),
             "listen-client-urls": ",".join(dict.fromkeys((local_url, client_url))),
-            "advertise-client-urls": client_url,
+            "advertise-client-urls": client_url.replace(node.peer_address, node.peer_name),
             "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._nodes.items()),
             "initial-cluster-token": TOKEN,
             "heartbeat-interval": settings.heartbeat_ms,
@@ -208,7 +209,7 @@ class Etcd:
         return f"{node.client_address}:{self._settings.client_port}"
 
     def _peer_url(self, node: Node) -> str:
-        return f"http://{node.peer_address}:{self._settings.peer_port}"
+        return f"http://{node.peer_name}:{self._settings.peer_port}"
 
 
 def _status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:

@@ -9,8 +9,8 @@ The rules:
 1.  A store is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml.  "none" has no servers.
 2.  A candidate uses all servers.  With `spread` it uses one, and the candidates take turns.
 3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
-    the candidate uses, `{endpoint}` and `{address}` name the first of them, and `{directory}` is the candidate's
-    working directory.
+    the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and `{directory}` is the
+    candidate's working directory.  Endpoints have names if the store's servers do.
 4.  The default bound of `takeover` is generous, because it must not accuse a correct candidate.  One lease passes until
     the lock expires.  The others are for a client's exponential back-off after an outage, and the margin is for a
     candidate that restarts on a busy host.
@@ -110,13 +110,18 @@ class Store:
     def _used(self, index: int) -> Sequence[Node]:
         return [self.nodes[index % len(self.nodes)]] if self.table.spread and self.nodes else self.nodes
 
+    def _is_named(self, node: Node) -> bool:
+        return self.system is not None and bool(node.name and self.system.server(node.host).hostname)
+
     def _filled(self, texts: Mapping[str, str], candidate: Node, index: int) -> dict[str, str]:
         used, port = self._used(index), self.table.port
-        endpoints = [f"{node.peer_address}:{port}" if port else node.address for node in used]
+        used = [node if self._is_named(node) else dataclasses.replace(node, name="") for node in used]
+        endpoints = [f"{node.peer_name}:{port}" if port else node.name or node.address for node in used]
         values = {
             "endpoints": ",".join(endpoints),
             "urls": ",".join(f"http://{endpoint}" for endpoint in endpoints),
             "address": used[0].address if used else "",
+            "dns_name": used[0].name or used[0].address if used else "",
             "endpoint": endpoints[0] if used else "",
             "directory": f"{candidate.directory}/{WORKING_DIRECTORY}",
         }

@@ -45,7 +45,7 @@ from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.toml_system import patterns, programs
-from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import read_document
 from onethrone.harness.systems.toml_system.system import (
     file_content,
@@ -94,6 +94,7 @@ class LeaseSystem:
     def __init__(self, file: LeaseFile, ensemble: Ensemble) -> None:
         """Raises UsageError if there are too few hosts, or if the store cannot be one."""
         self.file = file
+        self._uses_names = uses_names(file)
         nodes, count = list(ensemble.nodes.values()), file.store_count
         if 0 < len(nodes) < count + CANDIDATES_MIN:
             raise UsageError(
@@ -195,6 +196,7 @@ class LeaseSystem:
         return replace(
             spec,
             unsupported_faults={**spec.unsupported_faults, **of_store},
+            hostname=self._nodes[host].name if self._uses_names else "",
             programs=programs.needed(file.programs.values(), file.start, file.user),
             events=filled_events(file.events, self._values(host)),
             shell_commands=self._shell_commands(host),
@@ -238,6 +240,7 @@ class LeaseSystem:
             "sid": str(index + 1),
             "index": str(index),
             "address": node.address or f"<{host}>",
+            "dns_name": node.name or node.address or f"<{host}>",
             "first": next(iter(self._nodes.values())).address,
             "programs": f"{node.directory}/programs",
             "count": str(len(self._nodes)),

@@ -124,9 +124,10 @@ def nats_conf(settings: NatsSettings, nodes: Mapping[str, Node], host: str) -> b
     capitals, and NATS applies both them and the user's.
     """
     node = nodes[host]
-    peers = [other.peer_address for other in nodes.values() if other is not node]
+    peers = [other.peer_name for other in nodes.values() if other is not node]
     routes = ", ".join(f'"nats://{peer}:{settings.peer_port}"' for peer in peers)
     pings = f'ping_interval: "{settings.ping_interval_s:g}s"\nping_max: {settings.ping_max}\n'
+    advertise = f'  advertise: "{node.name}:{settings.peer_port}"\n' if node.name else ""  # or it gossips its address
     # By default the limit is a share of the free space, and a full disk is one of our faults.
     limited = any(key.startswith("jetstream.max_file") for key in config_keys(settings.config))
     return f"""\
@@ -137,6 +138,7 @@ JETSTREAM {{ store_dir: "{node.directory}/{DATA}"{"" if limited else ", max_file
 CLUSTER {{
   name: onethrone
   listen: "{node.peer_address}:{settings.peer_port}"
+{advertise}\
   routes: [{routes}]
 }}
 accounts {{

@@ -162,6 +162,7 @@ class Nats:
             wrappers=[("sh", "-c", with_tap, "sh")],
             logs=("nats.conf", LOG),
             data_dir=DATA,
+            hostname=self._nodes[host].name,
             events=EVENT_LINES,
             prepare=(*self._module(host, on_host), "streams", str(settings.streams), str(settings.replicas)),
             step_down=(*self._module(host, on_host), "step-down"),

@@ -195,7 +195,7 @@ def main() -> None:
     os.makedirs("data", exist_ok=True)
     conf = SyncObjConf(
         autoTick=False,
-        bindAddress=config["name"],  # it listens at every address if this is not given
+        bindAddress=config["listen"],  # it listens at every address if this is not given
         journalFile="data/journal",
         fullDumpFile="data/snapshot",
         **config["options"],

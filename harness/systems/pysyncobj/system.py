@@ -18,6 +18,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from onethrone.checker.schema import LookupTimes
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi
@@ -66,6 +67,8 @@ _RESERVED = {
 Seconds = Annotated[float, Meta(gt=0, le=600), Timeout(shortest=0.08)]
 HEARTBEAT_S = 0.1
 """The library's `appendEntriesPeriod`.  It refuses an election timeout of three such periods or less."""
+DNS_CACHES = {"dnsCacheTime": LookupTimes().cache_s, "dnsFailCacheTime": LookupTimes().negative_cache_s}
+"""By default the library remembers an address for ten minutes, which outlasts a run."""
 
 
 class PySyncObjSettings(SystemSettings, frozen=True):
@@ -149,6 +152,7 @@ class PySyncObj:
             files={SERVER: partial(release.server, self._settings.version), CONFIG: partial(self._config, host)},
             logs=(CONFIG, OUTPUT, EVENTS),
             data_dir="data",
+            hostname=self._nodes[host].name,
             events=EVENT_LINES,
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )
@@ -158,20 +162,23 @@ class PySyncObj:
         return pypi.list_releases(release.PROJECT)
 
     def _identity(self, host: str) -> str:
-        """The library's id of a node is its address."""
-        return f"{self._nodes[host].address or host}:{self._settings.peer_port}"
+        """The library's id of a node is its name or address, with the port."""
+        node = self._nodes[host]
+        return f"{node.name or node.address or host}:{self._settings.peer_port}"
 
     def _config(self, host: str) -> bytes:
         """The library ignores options that it does not know, so we refuse them with UsageError."""
-        settings = self._settings
+        settings, node = self._settings, self._nodes[host]
         if unknown := [option for option in settings.options if option not in release.option_names(settings.version)]:
             raise UsageError(f"pysyncobj {settings.version} has no option {unknown[0]}", where="config")
         heartbeat = {"appendEntriesPeriod": min(HEARTBEAT_S, settings.raft_min_timeout_s / 4)}
         config = {
             "name": self._identity(host),
+            "listen": f"{node.address}:{settings.peer_port}",
             "peers": [self._identity(peer) for peer in self._nodes if peer != host],
             "client_port": settings.client_port,
             "options": heartbeat
+            | DNS_CACHES
             | {option: getattr(settings, name) for option, name in _TIMEOUTS.items()}
             | settings.options,
         }

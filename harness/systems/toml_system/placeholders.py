@@ -31,7 +31,20 @@ from onethrone.harness.common.toml import Document, Problem
 Value = str | int | float | bool
 """The value of a setting."""
 
-BUILT_IN = ("host", "sid", "index", "address", "id", "first", "count", "peers", "others", "programs", "value")
+BUILT_IN = (
+    "host",
+    "sid",
+    "index",
+    "address",
+    "dns_name",
+    "id",
+    "first",
+    "count",
+    "peers",
+    "others",
+    "programs",
+    "value",
+)
 """The placeholders that every file has."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
@@ -49,6 +62,11 @@ _SIMILAR = 0.75
 def fill(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
     """Replace the placeholders that have a value."""
     return _PLACEHOLDER.sub(lambda match: quote(values[match[1]]) if match[1] in values else match[0], text)
+
+
+def uses_names(file: object) -> bool:
+    """Whether any text of a parsed file has the placeholder `{dns_name}`."""
+    return "{dns_name}" in repr(file)
 
 
 def defaults(table: Any, problems: list[Problem]) -> dict[str, Value]:

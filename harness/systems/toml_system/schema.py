@@ -178,7 +178,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     elif isinstance(document["start"], str) and not system.start.strip():
         yield Problem("", "start", "is empty; it needs the command that runs a server")
-    if not re.search(r"(?<!\$)\{(host|sid|index|address)\}", system.id):
+    if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")

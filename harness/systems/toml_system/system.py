@@ -38,7 +38,7 @@ from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
-from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import parse, read_document
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
@@ -136,6 +136,7 @@ class TomlSystem:
         self._attached = attached
         self._file = file
         self._nodes = ensemble.nodes
+        self._uses_names = uses_names(file)
         configured = {
             host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
             for host in self._nodes
@@ -217,6 +218,7 @@ class TomlSystem:
             own_logs=[
                 posixpath.relpath(posixpath.join(folder, fill(name, values)), directory) for name in file.log_files
             ],
+            hostname=self._nodes[host].name if self._uses_names else "",
             user=file.user,
             unsupported_faults=self._unsupported_faults(),
             events=filled_events(file.events, values),
@@ -333,6 +335,7 @@ def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:
         "sid": str(node.sid),
         "index": str(node.sid - 1),
         "address": node.address,
+        "dns_name": node.name or node.address,
         "first": next(iter(nodes.values())).address,
         "programs": f"{node.directory}/programs",
         "count": str(len(nodes)),

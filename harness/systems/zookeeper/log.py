@@ -119,7 +119,7 @@ _ACK = re.compile(r"Received NEWLEADER-ACK message from (-?\d{1,19})$")
 QUORUM = re.compile(
     r"Have quorum of supporters(?:, sids: \[(?P<sids>[\[\], \d]{0,999})\])?; .*zxid: (?P<zxid>0x[0-9a-f]{1,16})\b"
 )
-_CONNECTED = re.compile(r"Successfully connected to leader, using address: [^/]*/(?P<address>.+)")
+_CONNECTED = re.compile(r"Successfully connected to leader, using address: (?P<name>[^/]*)/(?P<address>.+)")
 VERSION = re.compile(r"Server environment:zookeeper\.version=(\d+\.\d+\.\d+)")
 _LOADED = re.compile(r"Snapshot loaded in \d+ ms, highest zxid is (?P<zxid>0x[0-9a-f]{1,16})")
 _NO_FILE = re.compile(r"acceptedEpoch not found! Creating with a reasonable default of (?P<epoch>\d{1,19})\.")
@@ -139,7 +139,7 @@ class ZooKeeperLog:
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble, host: str) -> None:
         nodes = ensemble.nodes
-        sid_by_address = {f"{node.address}:{settings.quorum_port}": node.sid for node in nodes.values()}
+        sid_by_address = {node.name or f"{node.address}:{settings.quorum_port}": node.sid for node in nodes.values()}
         voters = {node.sid for node in nodes.values() if node.host not in ensemble.observers}
         weights = {nodes[host].sid: weight for host, weight in ensemble.weights.items()}
         quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
@@ -160,7 +160,7 @@ class ZooKeeperReader:
     Args:
         sid: The server's id.
         quorum: The ensemble's quorum rule.  A server that is no voter in it is an observer.
-        sid_by_address: The id of each server, by the `address:port` at which it would lead.
+        sid_by_address: The id of each server, by its DNS name, or else by the `address:port` at which it would lead.
     """
 
     def __init__(self, sid: int, quorum: Quorum, sid_by_address: Mapping[str, int]) -> None:
@@ -291,7 +291,8 @@ class ZooKeeperReader:
         if message in _ROLE_LOST:
             self._role_lost(message)
         elif connected := _CONNECTED.match(message):
-            self._leader = self._sid_by_address.get(connected["address"], self._leader)
+            sids = self._sid_by_address
+            self._leader = sids.get(connected["name"], sids.get(connected["address"], self._leader))
         elif packet := _PACKET.match(message):
             zxid = _signed(packet["zxid"])
             if packet["type"] == "UNKNOWN17":

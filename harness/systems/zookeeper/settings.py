@@ -99,8 +99,7 @@ def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: M
         lines.append(f"clientPortAddress={node.address}")
     for other in sorted(ensemble.nodes.values(), key=lambda peer: peer.sid):
         role = "observer" if other.host in ensemble.observers else "participant"
-        address = f"[{other.address}]" if ":" in other.address else other.address
-        lines.append(f"server.{other.sid}={address}:{settings.quorum_port}:{settings.election_port}:{role}")
+        lines.append(f"server.{other.sid}={other.peer_name}:{settings.quorum_port}:{settings.election_port}:{role}")
     for number, group in enumerate(ensemble.groups, 1):
         lines.append(f"group.{number}={':'.join(map(str, ensemble.sids(group)))}")
     if ensemble.groups:

@@ -148,6 +148,7 @@ class ZooKeeper:
             programs=[Program("java", debian="default-jre-headless"), *debian],
             logs=("zoo.cfg", LOG),
             data_dir="data",
+            hostname=self._ensemble.nodes[host].name,
             unsupported_faults={"step-down": "ZooKeeper has no way to ask its leader to step down"},
             events=self._events(),
             status=partial(self._status, str(sid)),
