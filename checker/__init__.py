@@ -33,6 +33,8 @@ Building the verdict
     inconclusive     what makes a verdict unknown, and which violations are withdrawn
     group_results    merges the results of groups that each elect a leader
     reported_errors  errors that the servers logged themselves
+    wrong_names      the time that wrong names may cost once they are right again
+    name_outages     what they have cost, even where that breaks no promise
     tcp_backoff      notes on connections that were slow to recover from a partition
     synonyms         lets a user say "term" for "epoch"
     wording          what promises make their sentences from

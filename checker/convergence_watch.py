@@ -19,7 +19,7 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 A group without a healthy majority needs no leader, so it is stable.  Beside something gray, any leader will do.
 A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
-of the other two.
+of the other two.  The allowance for wrong names (`checker.wrong_names`) comes on top of all these times.
 
 In a fast run the bounds are those of the user's own settings (`checker.fast_runs`).  The cluster `is_late` from when a
 clock passes its fast bound until that clock stops or runs out.  No fault starts or stops meanwhile.
@@ -163,7 +163,7 @@ class ConvergenceWatch:
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
         if self._malformed:
             outcome = BOUND if now_ns - self._step_ns > longest_clock_ns(run) else ""
-        elif now_ns - max(waiting_ns, self._step_ns) > longest_wait_ns(run):
+        elif self._has_waited_too_long(run, max(waiting_ns, self._step_ns), now_ns):
             outcome = BOUND
         else:
             outcome = self._answer(run, now_ns)
@@ -174,10 +174,17 @@ class ConvergenceWatch:
         """Whether a fast run has missed a fast bound, and the faults have to stay as they are until the user's own."""
         self.catch_up(now_ns)
         run = self._dispatcher.run
-        if run is None or run.fast_bounds is None or self._malformed or now_ns - self._step_ns > longest_wait_ns(run):
+        if run is None or run.fast_bounds is None or self._malformed:
+            return False
+        if self._has_waited_too_long(run, self._step_ns, now_ns):
             return False
         is_trying = now_ns - max(self._tried_ns.values(), default=-FOREVER) <= 2 * run.client_timeout_ns
         return any(group.is_late(now_ns, is_trying and self._must_serve(group)) for group in self._groups())
+
+    def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
+        assert self._dispatcher.cluster is not None
+        allowed_ns = self._dispatcher.cluster.fault_state.names.allowed_ns(run.ensemble, since_ns, now_ns)
+        return now_ns - since_ns > longest_wait_ns(run) + allowed_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         if any(op.process in ("nemesis", "controller") for op in self._held_back):
@@ -274,7 +281,7 @@ class _Group:
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
         return (
             bool(self.cluster.fault_state.unanswered)
-            or any(now_ns - self._boot_began_ns(host) < boot_ns for host in self._booting)
+            or any(self._booted_for_ns(host, now_ns) < boot_ns for host in self._booting)
             or not all(self._ran_out(clock, now_ns) for clock in self._clocks())
         )
 
@@ -306,6 +313,10 @@ class _Group:
         fast_ns = bound_ns(cluster.run.at_fast_bounds()) + self.availability.timeout_ns
         return _Clock(hosts, since, self.availability.bound_ns, fast_ns)
 
+    def _booted_for_ns(self, host: str, now_ns: int) -> int:
+        began_ns = self._boot_began_ns(host)
+        return now_ns - began_ns - self.cluster.fault_state.names.hindered_ns(host, began_ns, now_ns)
+
     def _boot_began_ns(self, host: str) -> int:
         fault_state = self.cluster.fault_state
         released_ns = fault_state.released_at.get(host, 0)
@@ -318,9 +329,11 @@ class _Group:
         return self._passed(clock, now_ns, clock.bound_ns, PAST_BOUND)
 
     def _passed(self, clock: _Clock, now_ns: int, limit_ns: int, times: float = 1.0) -> bool:
-        excuses = self.cluster.fault_state.starvation.excuses(clock.hosts, clock.since, now_ns, self.cluster.error_ns)
-        limit_ns = self.cluster.fault_state.small.grown(limit_ns, clock.since, now_ns)
-        parts = waits(clock.since, now_ns, excuses, round(times * limit_ns))
+        fault_state = self.cluster.fault_state
+        excuses = fault_state.starvation.excuses(clock.hosts, clock.since, now_ns, self.cluster.error_ns)
+        limit_ns = round(times * fault_state.small.grown(limit_ns, clock.since, now_ns))
+        limit_ns += fault_state.names.allowed_ns(clock.hosts, clock.since, now_ns)
+        parts = waits(clock.since, now_ns, excuses, limit_ns)
         return any(part.overdue_at is not None for part in parts)
 
     def overdue(self) -> bool:

@@ -132,8 +132,8 @@ class SuspectedViolation:
         return waits(self.since, self.until, excuses, self.grown(cluster, bound_ns))
 
     def grown(self, cluster: ClusterState, bound_ns: int) -> int:
-        """Returns the bound for this time, in ns: that of the promise, plus what small faults can add."""
-        return cluster.fault_state.small.grown(bound_ns, self.since, self.until)
+        """Returns the bound for this time, in ns: that of the promise, plus what faults can add."""
+        return cluster.fault_state.grown(bound_ns, self.hosts, self.since, self.until)
 
     def contradicted_by_status(self, answer: Op) -> bool:
         """Whether this `status` of one of its hosts, from within its time, contradicts that host's reports."""

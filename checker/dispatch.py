@@ -228,10 +228,22 @@ class Dispatcher:
                 self._counted_steps.setdefault(step.fault, []).append(op)
         elif op.type == "ok":
             earlier = self._counted_steps.pop(step.fault, [])
-            if earlier and step.met_nothing and op.time - earlier[0].time < IDLE_MAX_NS:
-                for one in earlier:
+            for one in earlier if earlier and op.time - earlier[0].time < IDLE_MAX_NS else ():
+                if one.value.asks:
+                    self._drop_unasked(one.value, step.unasked)
+                elif step.met_nothing:
                     one.value.effects_after &= ~counted
                     one.value.met_nothing = True
+
+    def _drop_unasked(self, step: FaultOp, unasked: list[str]) -> None:
+        """A name is wrong only for the hosts that looked something up."""
+        assert self.run is not None
+        asks = step.asks or {}
+        step.effects_after &= ~self.run.effects.parse(
+            [{"names": {host: asks[host] for host in unasked if host in asks}}]
+        )
+        step.asks = {host: named for host, named in asks.items() if host not in unasked} or None
+        step.met_nothing = not step.effects_after
 
     def _count_untyped(self, op: Op) -> None:
         if is_custom(op) or note_text(op) is not None:

@@ -30,6 +30,7 @@ Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from onethrone.checker.excuses import Starvation
@@ -51,6 +52,7 @@ from onethrone.checker.schema import (
     Starved,
     Stopped,
 )
+from onethrone.checker.wrong_names import WrongNames
 
 HEALS_MAX = 1000
 """Maximum number of `healed` reports that are kept.  A host sends at most one a lease."""
@@ -71,6 +73,8 @@ class ActiveFault:
         """Whether it is surely active, with whatever effects."""
         self.verified = False
         """Whether the `ok` of its start had evidence."""
+        self.has_names = False
+        """Whether it has had the effect `names`."""
         self.target = 0
         """Its effects if the last invoke succeeds."""
         self.saved: tuple[int, int, bool] | None = None
@@ -158,6 +162,7 @@ class FaultState:
         self.explaining = 0
         """The effects that can explain why a server is down: verified ones, and those of unanswered steps."""
         self.small = SmallFaults(run)
+        self.names = WrongNames(run)
         self.events = 0
         """Counts the ops that may have changed something: all but the nemesis's `invoke` and `fail`."""
         self.unanswered: set[str] = set()
@@ -235,6 +240,9 @@ class FaultState:
         fault = self.faults.get(name)
         if fault is None:
             fault = self.faults[name] = ActiveFault(op, self.small.size_of(value))
+        if value.asks or value.moved or self.names.is_watching:
+            self.names.feed(op, value, fault.size is not None)
+            fault.has_names = fault.has_names or bool(value.asks)
         if fault.step(op.type, value):
             del self.faults[name]
             fault.until = op.time
@@ -325,7 +333,7 @@ class FaultState:
         self.state_lost |= self.stopped
         self.unhealthy = effects.unhealthy(possible)
         self.offline = effects.paused(sure) | self.stopped
-        self.crashed = self.stopped & ~(self.explaining | self.explaining >> effects.first["disk"])
+        self.crashed = self.stopped & ~(self.explaining | effects.may_exit(self.explaining))
         width = possible.bit_length()  # the other two sets of effects are parts of this one
         effects_key = ((possible << width | sure) << width | self.verified) << 32 | width
         self.key = (effects_key << len(effects.hosts) | self.stopped) << len(effects.hosts) | self.crashed
@@ -334,6 +342,17 @@ class FaultState:
         """Whether the fault with this name is active, and has only small effects."""
         fault = self.faults.get(name)
         return fault is not None and fault.possible != 0 and not fault.possible & self.possible
+
+    def grown(self, bound_ns: int, hosts: Collection[str], since: int, until: int) -> int:
+        """Returns a bound plus what small faults and wrong names can add to a wait of these hosts.  Times are in ns."""
+        return self.small.grown(bound_ns, since, until) + self.names.allowed_ns(hosts, since, until)
+
+    def but_for_names(self) -> int:
+        """Returns the effects that may be active, small ones too, other than those of wrong names."""
+        possible = 0
+        for fault in self.faults.values():
+            possible |= fault.possible & ~self.effects.counted if fault.has_names else fault.possible
+        return possible
 
     def stopped_by(self, hosts: int) -> int:
         """Returns the latest stop time, in ns, of the `hosts` that are known to be down only from their own report."""

@@ -2,7 +2,8 @@
 
 The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
 
-    class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port" or "bad link"
+    class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port", "bad link"
+              or "wrong name"
     members   the gray servers;   links   the gray links, each as [sender, receiver]
     role      "leader" if a server that it was aimed at led when it began; otherwise "follower"
     shape, port   as in its op;   until   when it ended, in nanoseconds of the run
@@ -54,7 +55,9 @@ class GrayFault(NamedTuple):
         """Returns it as one of a violation's `faults`."""
         fault, value, effects = self.fault, self.fault.value, layout.to_tuples(self.effects)
         links = sorted({(effect[2], effect[1]) for effect in effects if len(effect) == 3})
-        if (kind := min(effects)[0]) == "drops":
+        if fault.has_names:  # from the host that asked
+            name, links = "wrong name", sorted((to, sender) for sender, to in links)
+        elif (kind := min(effects)[0]) == "drops":
             name = "partial partition" if all((to, sender) in links for sender, to in links) else "one-way cut"
         else:
             name = _ON_HOSTS.get(kind, "bad link" if value.port is None else "bad port")

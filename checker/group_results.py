@@ -92,6 +92,7 @@ def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]
     judged = {group: result for group, result in judged.items() if result.decides} or judged
     violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
     known_limits = _merge_violations({group: result.known_limits for group, result in results.items()}, labels)
+    name_outages = _merge_violations({group: result.name_outages for group, result in results.items()}, labels)
     return Result(
         promise,
         combine(result.valid for result in (judged or results).values()),
@@ -102,6 +103,7 @@ def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]
         bool(judged),
         any(result.tested for result in (judged or results).values()),
         known_limits=known_limits[:VIOLATIONS_MAX],
+        name_outages=name_outages[:VIOLATIONS_MAX],
     )
 
 

@@ -380,14 +380,29 @@ def _met_nothing(evidence: Any) -> bool:
     return isinstance(evidence, dict) and 0 in (evidence.get("packets"), evidence.get("syncs"), evidence.get("lookups"))
 
 
+def _asks(effects: list[dict[str, Any]]) -> dict[str, list[str]] | None:
+    """Merges the valid effects `names`."""
+    asks: dict[str, list[str]] = {}
+    for effect in effects:
+        for asker, hosts in effect.get("names", {}).items():
+            asks[asker] = [*asks.get(asker, []), *hosts]
+    return {asker: hosts for asker, hosts in asks.items() if hosts} or None
+
+
 def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     """Replaces the op's effects with a bit set, and its evidence with a flag."""
     effects, evidence, fault.has_effects = fault.effects, fault.evidence or {}, fault.effects is not None
     fault.has_evidence = bool(fault.evidence)
     fault.met_nothing = fault.step == "stop" and fault.has_evidence and all(map(_met_nothing, evidence.values()))
     fault.effects = fault.evidence = None
+    fault.asks = None
     if fault.step == "stop":
+        fault.unasked = [host for host, own in evidence.items() if type(own) is dict and own.get("lookups") == 0]
         return
+    if outsiders := [host for host in fault.moved if host not in run.ensemble]:
+        raise InvalidValue(
+            f"the value of {f!r} is invalid: moved: {outsiders[0]!r} is not a host of the run's ensemble"
+        )
     if effects is None:
         fault.effects_after = run.effects.unknown(f)
         return
@@ -397,6 +412,8 @@ def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
         fault.effects_after = run.effects.parse(effects)
     except InvalidEffect as error:
         raise InvalidValue(f"the value of {f!r} is invalid: effects: {error}") from None
+    if fault.effects_after & run.effects.counted:
+        fault.asks = _asks(effects)
     if fault.runs_ordinarily and run.lease is not None:  # a store may expire leases by its wall clock
         for host, server in run.ensemble.items():
             if server.role != "participant":

@@ -58,7 +58,8 @@ class Violation(msgspec.Struct, omit_defaults=True):
     `overlap` and the codes of tokens, the newer candidate."""
     excuse: str | None = None
     """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.excuses.EXCUSES`.
-    For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit"."""
+    For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit".
+    For an outage under wrong names, "wrong-name"."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -94,6 +95,8 @@ class Result(msgspec.Struct):
     """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
     unconfirmed: list[Violation] = []
     """The violations that would count, if the timeouts had not been divided (`checker.fast_runs`)."""
+    name_outages: list[Violation] = []
+    """What wrong names have cost (`checker.name_outages`).  `Verdict.name_outages` leaves out the repetitions."""
 
     @property
     def reasons(self) -> list[str]:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, name_outages
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, fault_damage_of, worst_first
 from onethrone.checker.election_kinds import THROUGH_LEASE
@@ -178,6 +178,8 @@ def summarize(
             head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
         else:
             parts.append(f"Also, {broken}: {first}")
+    if names := name_outages.listed(results.values()):
+        head = _with_name_outages(head, valid, names)
     if outages:
         head = _with_known_limits(head, valid, results.values(), words)
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
@@ -213,6 +215,13 @@ def _with_known_limits(head: Summary, valid: Valid, results: Collection[Result],
         return append_sentences(head, f"Also, {limit}.")
     headline, what = f"Valid, but for {limit}", f"At {seconds(worst.time)} s: {worst.message}."
     return Summary(f"{headline}. {what} {head.text}", headline, f"{what} {head.text}")
+
+
+def _with_name_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
+    """What wrong names have cost comes right after the headline."""
+    sentence = name_outages.describe(outages)
+    details = f"{sentence} {head.details}".strip() if valid is True else f"{head.details} {sentence}".strip()
+    return Summary(f"{head.text} {sentence}", head.headline, details)
 
 
 def append_sentences(head: Summary, *sentences: str) -> Summary:

@@ -92,7 +92,7 @@ class WaitingStretch:
             None if it does; otherwise the reason why the promise is unknown.
         """
         since, until = self.since, min(self.until, cluster.horizon)
-        bound_ns = cluster.fault_state.small.grown(bound_ns, since, until)
+        bound_ns = cluster.fault_state.grown(bound_ns, self.hosts, since, until)
         length_ns = sum(wait.waited_ns for wait in waits(since, until, self.brief, bound_ns))
         if length_ns <= bound_ns:
             return None
@@ -341,7 +341,7 @@ class TimeAccount:
             self.elections.append((since, now, has_majority and self._is_open))
 
     def _time_boots(self, now: int) -> None:
-        """Times the boots.  The clock of a boot runs while no verified fault impairs the server."""
+        """Times the boots.  The clock of a boot runs while no verified fault impairs the server or its lookups."""
         cluster = self.cluster
         effects, fault_state = cluster.effects, cluster.fault_state
         if unannounced := cluster.with_state & self._unseen:  # it ran without a `started`
@@ -363,7 +363,8 @@ class TimeAccount:
                 del self._boot_ns[host]
 
     def _stop_boot_clock(self, host: str, now: int) -> None:
-        boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host]
+        hindered_ns = self.cluster.fault_state.names.hindered_ns(host, self._boot_since[host], now)
+        boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host] - hindered_ns
         if self.cluster.run.complete_reports is False:
             self.boots.setdefault(host, []).append((self._boot_since[host], now))
         if boot_ns > self.cluster.run.boot_ns:

@@ -13,7 +13,16 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, custom, fast_runs, gray_faults, group_results, inconclusive, summary
+from onethrone.checker import (
+    catalog,
+    custom,
+    fast_runs,
+    gray_faults,
+    group_results,
+    inconclusive,
+    name_outages,
+    summary,
+)
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
@@ -125,16 +134,22 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.known_limits(self.results)
 
     @property
+    def name_outages(self) -> list[Violation]:
+        """What wrong names have cost, worst first.  It breaks no promise."""
+        return name_outages.listed(self.results)
+
+    @property
     def unconfirmed(self) -> list[Violation]:
         """The violations of a fast run that count only if they come back at the user's own settings."""
         return [violation for result in self.results for violation in result.unconfirmed]
 
     @property
     def caveats(self) -> str:
-        """Sentences on known limits, untested promises and the speedup, for a page without `details`; or nothing."""
+        """Sentences on known limits, names, untested promises and the speedup, for a page without `details`."""
         limit = summary.describe_known_limits(self.results, self.words)
         speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
-        return " ".join(filter(None, [limit and f"Also, {limit}.", summary.describe_untested(self.results), speed]))
+        names, untested = name_outages.describe(self.name_outages), summary.describe_untested(self.results)
+        return " ".join(filter(None, [limit and f"Also, {limit}.", names, untested, speed]))
 
     @property
     def worst_first(self) -> list[Violation]:
@@ -172,7 +187,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            for name in ("description", "known_limits", "unconfirmed"):
+            for name in ("description", "known_limits", "unconfirmed", "name_outages"):
                 if not plain[name]:
                     del plain[name]
         damage = [damage._asdict() for damage in self.damage]
@@ -291,6 +306,7 @@ def _finish_group(
             continue
         results[name] = result = finished[name]
         result.judged = result.judged and name not in run.unjudged
+        name_outages.name_causes(result, dispatcher.by_group[group].cluster)
         if promise.rests_on_timing:
             fast_runs.withhold(result, run)
         if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases

@@ -25,9 +25,10 @@ from typing import NamedTuple
 
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.leaderships import earliest
-from onethrone.checker.leases.record import BACKOFF_MAX_NS, LeaseRecord, SizedFault
+from onethrone.checker.leases.record import LeaseRecord, SizedFault
 from onethrone.checker.leases.spans import Span, Spans
 from onethrone.checker.results import Reason, seconds
+from onethrone.checker.wrong_names import BACKOFF_MAX_NS
 
 EXCUSES = {
     "paused": "a candidate was paused",

@@ -29,12 +29,10 @@ from onethrone.checker.promises.interface import ALL_STATES
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import CANDIDATE_TYPES, SORTED_TYPES, Act, FaultOp, Phase, Size, Started, Stopped
 from onethrone.checker.time_account import EXCUSED, FAULTED, UNOBSERVED, WAITING
+from onethrone.checker.wrong_names import BACKOFF_MAX_NS
 
 RECORDS_MAX = 300_000
 """Maximum number of ops of candidates, and of periods, that are judged."""
-
-BACKOFF_MAX_NS = 120 * 10**9
-"""The longest time between two retries of TCP (TCP_RTO_MAX), and of gRPC."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,7 +294,7 @@ class LeaseRecord:
         leaders = sum(effects.down[host] for host in cluster.followers)
         if conditions.healthy and leaders & ~(conditions.connected | offline):  # a gray leader may answer too late
             return FAULTED
-        on_store = voter_set.voters << effects.first["disk"] | voter_set.voters << effects.first["cpu"]
+        on_store = sum(voter_set.voters << effects.first[kind] for kind in ("disk", "cpu", "name"))
         on_store |= effects.between("degraded", voter_set.voters)
         return UNOBSERVED if self._able(verified & ~on_store, conditions.connected) else FAULTED
 

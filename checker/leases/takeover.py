@@ -7,6 +7,8 @@ holder is gray, since the lease may then be held without an act.  It waits for t
 *   the back-off after a heal, since TCP and most clients wait as long again as the failure has lasted;
 *   one boot of the candidate, since many exit when they lose the lease.  A crash loop earns no more.
 
+After wrong names, the bound grows by their allowance (`checker.wrong_names`), unless an able candidate had none.
+
     the store is cut off   |--------------|
     nobody acts                  |------------------------------------------->
     the clock                             |.. back-off ..|---- the bound ---->| a violation
@@ -31,10 +33,11 @@ from onethrone.checker.leases.findings import NEVER_MOVED, Findings
 from onethrone.checker.leases.leaderships import Leadership, earliest
 from onethrone.checker.leases.record import LeaseRecord, Period
 from onethrone.checker.leases.spans import Span, Spans
+from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.promises.convergence import bound_ns as convergence_bound_ns
 from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
-from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import Act, Started
 from onethrone.checker.time_account import (
@@ -103,7 +106,15 @@ class _Takeover:
             ]
             self._add_up(spans_ns, since, until)
         self._check_recovery()
-        return self._findings.result(self._stats(leaderships), "" if self._record.lead_moved else NEVER_MOVED)
+        result = self._findings.result(self._stats(leaderships), "" if self._record.lead_moved else NEVER_MOVED)
+        result.name_outages = [outage for idle in self._idle for outage in self._name_outage(*idle)][:VIOLATIONS_MAX]
+        return result
+
+    def _name_outage(self, since: int, until: int) -> list[Violation]:
+        if until - since <= self._bound_ns:
+            return []
+        faults = self._cluster.fault_state.names.causes(self._cluster.run.ensemble, since, until)
+        return name_outage(PROMISE.name, NO_TAKEOVER.code, "nobody acted", [], faults, (since, until))
 
     def _periods(self, since: int, until: int) -> Iterator[tuple[Period, Period | None]]:
         """Yields each period that may touch this time, with the one that follows it."""
@@ -130,7 +141,8 @@ class _Takeover:
         cluster, hosts = self._cluster, frozenset(self._cluster.run.ensemble)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
         allowed_ns = self._bound_ns + sum(map(self._clock_error_ns, self._last_act(idle_since)))
-        bound_ns = cluster.fault_state.small.grown(allowed_ns, since, until)
+        peers = cluster.voters or self._record.candidates
+        bound_ns = min(cluster.fault_state.grown(allowed_ns, {host, *peers}, since, until) for host in period.able)
         parts = waits(since, until, starved, bound_ns)
         self._longest_wait_ns = max([self._longest_wait_ns, *(wait.waited_ns for wait in parts)])
         overdue = [wait for wait in parts if wait.overdue_at is not None]
@@ -211,6 +223,7 @@ class _Takeover:
         if doubtful:
             return Reason("in-doubt", "a fault may have been active that was never verified")
         recovered_by = since + run.boot_ns + convergence_bound_ns(run)
+        recovered_by += self._cluster.fault_state.names.allowed_ns(run.voters, since, until)
         for fault in self._record.clock_faults:
             if (
                 fault.size is not None

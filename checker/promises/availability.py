@@ -36,6 +36,7 @@ from onethrone.checker.gray_faults import GrayFault, apply_limits, describe, wit
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.majority import NO_MAJORITY, Conditions, GroupHealth
+from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import plural
 from onethrone.checker.promises import gray_failures
 from onethrone.checker.promises.convergence import Convergence, bound_ns
@@ -326,7 +327,7 @@ class Availability:
         cluster, window, hosts = self.cluster, gap.window, self._hosts(gap)
         since = max(first.since, window.since + cluster.error_ns)
         until = min(last.until, gap.until, window.until - cluster.error_ns)
-        limit_ns = cluster.fault_state.small.grown(self.bound_ns, since, until)
+        limit_ns = cluster.fault_state.grown(self.bound_ns, hosts, since, until)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
         for wait in waits(since, until, [*starved, *window.failed_steps, *self._convicted], limit_ns):
             if wait.overdue_at is not None:
@@ -358,7 +359,14 @@ class Availability:
             if not doubts and not any(recovery.window for recovery in self._recoveries.values()):
                 untested = "no recovery phase had a healthy majority"
         stats = {"bound_s": seconds(self.bound_ns), "longest_gap_s": seconds(self._longest_ns)}
-        return self.violations.result(stats, reasons, untested)
+        result = self.violations.result(stats, reasons, untested)
+        result.name_outages = [outage for gap in self._gaps for outage in self._name_outage(gap)][:VIOLATIONS_MAX]
+        return result
+
+    def _name_outage(self, gap: Gap) -> list[Violation]:
+        names, hosts, span = self.cluster.fault_state.names, self._hosts(gap), (gap.since, gap.until)
+        faults = names.causes(hosts, *span) if names.allowed_ns(hosts, *span) else []
+        return name_outage(PROMISE.name, NOT_SERVING.code, "no write succeeded", hosts, faults, span)
 
     def _doubts(self) -> Iterator[tuple[Reason, bool]]:
         """Yields a reason for each long gap that does not accuse, and whether it is more than untested."""

@@ -24,8 +24,9 @@ allow it.  Only the rest of the window counts as time without a leader, so no cl
 be about a time that has already passed when it is sorted in, and may even have ended a window before the op that closed
 it.  So stretches are judged two minutes (`SETTLED_NS`) later.
 
-A small fault changes nothing but the bound, which grows by what it can add (`checker.fault_sizes`).  Beside a gray
-member or link there is no such M.  Those windows are judged here too, but belong to `gray-failures`.
+A small fault changes nothing but the bound, which grows by what it can add (`checker.fault_sizes`).  It also grows
+after a name was wrong (`checker.wrong_names`).  Beside a gray member or link there is no such M.  Those windows are
+judged here too, but belong to `gray-failures`.
 
 The bound is the run's `bounds.convergence_s`.  In a history that does not state it (version 0.1) it is
 
@@ -59,6 +60,7 @@ from onethrone.checker.gray_faults import describe, with_gray
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER, LeaderRef, Overlap, RoleInterval, joined, may_follow
 from onethrone.checker.majority import NO_MAJORITY
+from onethrone.checker.name_outages import NameOutages
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
@@ -209,6 +211,7 @@ class Convergence:
         self.cluster = cluster
         self.bound_ns = bound_ns(cluster.run)
         self.account = TimeAccount(cluster, self.bound_ns)
+        self.name_outages = NameOutages(cluster, self.bound_ns)
         self.apart, self.gray = Tally(), Tally()
         """Of the windows of `convergence`, and of those of `gray-failures`."""
         self.window: Window | None = None
@@ -235,6 +238,8 @@ class Convergence:
         """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         self.account.feed(op)
+        if cluster.fault_state.names.is_watching:
+            self.name_outages.update()
         if op.f != "state":
             self._note_intervention(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
@@ -498,6 +503,7 @@ class Convergence:
         while self.closed:
             self._judge_window(self.closed.popleft())
         self.account.close(self.cluster.now)
+        self.name_outages.update(is_over=True)
         return [*self.apart.suspects, *self.gray.suspects]
 
     def finish(self) -> Result:
@@ -518,7 +524,9 @@ class Convergence:
             if phase not in self.recovered_phases
         ]
         untested = "no healthy majority lasted long enough to elect a leader"
-        return self.result(self.apart, PROMISE.name, NO_LEADER, untested, stats, reasons)
+        result = self.result(self.apart, PROMISE.name, NO_LEADER, untested, stats, reasons)
+        result.name_outages = self.name_outages.outages
+        return result
 
     def result(
         self,

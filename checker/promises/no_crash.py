@@ -2,7 +2,7 @@
 
 The rules.  The first that applies to a `stopped` decides:
 
-1.  It is ours if we asked for it, or if a fault on the server's process, disk or data may have been active.
+1.  It is ours if we asked for it, or if a fault on the server's process, disk, data or name may have been active.
 2.  It is by design if the system declares it, and a fault that permits it is active or has just ended, or the
     run is stopping its servers.
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
@@ -27,9 +27,10 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import FaultOp, Phase, State, Stopped
 from onethrone.checker.wording import Phrases, PromiseSummary
@@ -86,14 +87,16 @@ class ExitRecord:
         self.unexplained: list[Exit] = []
         self.counts: Counter[str] = Counter()
         """The exits `by_design`, and those that are `explained` only because the server had not rejoined."""
+        self.name_outages: list[Violation] = []
+        """The exits that a server's own name may explain."""
         self._groups = groups
         self._candidates = frozenset(cluster.run.candidates)
         self._hit = 0
-        """The hosts whose process, disk or data a fault may affect now."""
+        """The hosts whose process, disk, data or name a fault may affect now."""
         self._hit_until: dict[str, int] = {}
         """The time, in ns, at which each host last left that set."""
         self._bad_disks = 0
-        """Those of them with a fault of the disk that did not fail to start."""
+        """Those of them with a fault of the disk or the name that did not fail to start."""
         self._kinds_until: dict[str, int] = {}
         """The time, in ns, of the last step of each kind of fault, other than one that failed."""
         self._last_stops: dict[str, Op] = {}
@@ -130,7 +133,7 @@ class ExitRecord:
     def _note_faults(self, op: Op) -> None:
         cluster = self.cluster
         effects, possible = cluster.effects, cluster.fault_state.possible
-        disks = possible >> effects.first["disk"] & effects.downs
+        disks = effects.may_exit(possible)
         hit = (possible | possible >> effects.first["data"]) & effects.downs | disks
         if not hit | self._hit:
             return
@@ -158,16 +161,26 @@ class ExitRecord:
             self._merge(first, stopped)
             return
         self._last_stops[host] = op
+        unexplained = len(self.unexplained)
         if stopped.asked or stopped.how == "power" or self._hit & self.cluster.effects.down[host]:
             self.rejoining[host] = FOREVER
         elif op.earliest <= self._hit_until.get(host, -FOREVER):
-            return
+            pass
         elif self._is_permitted(op, stopped):
             self.counts["by_design"] += 1
         elif not stopped.is_sigkill and self._is_rejoining(op, host):
             self.counts["explained"] += 1
         elif len(self.unexplained) < EXITS_MAX:
             self.unexplained.append(Exit(op, fault_state.active_faults(), self._doubt(stopped)))
+        if fault_state.names.is_watching and len(self.unexplained) == unexplained:
+            self._note_own_name(op, host, stopped)
+
+    def _note_own_name(self, op: Op, host: str, stopped: Stopped) -> None:
+        is_ours = stopped.asked or stopped.how == "power" or stopped.is_sigkill or stopped.is_graceful
+        if not is_ours and len(self.name_outages) < VIOLATIONS_MAX:
+            faults = self.cluster.fault_state.names.causes([host], op.time - self.cluster.run.boot_ns, op.time)
+            what = f"{host} {stopped.describe()}"
+            self.name_outages += name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
 
     def _merge(self, first: Op, again: Stopped) -> None:
         """A server may report its own exit before its host does.  Only the host knows whether we asked for it."""
@@ -230,7 +243,9 @@ def _judge(record: ExitRecord, facts: RunFacts) -> Result:
             numbers = {"signal" if one.op.value.how == "signal" else "status": one.op.value.code}
             violations.add(CRASH, one.message, [one.op.index], [_host(one)], one.faults, one.op.time, **numbers)
     stats = {"crashes": violations.count, **record.counts}
-    return violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
+    result = violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
+    result.name_outages = record.name_outages
+    return result
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -256,7 +271,7 @@ CRASH = ViolationType(code="crash", severity="high", title="a server crashed", d
 
 PROMISE = Promise(
     name="no-crash",
-    statement="No server exits unless it was killed or stopped, or a fault hit its own disk or data.",
+    statement="No server exits unless it was killed or stopped, or a fault hit its own disk, data or name.",
     category="safety",
     check=FromRecord(ExitRecord, _judge),
     violation_types=(CRASH,),

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from tests.checker.random_names import with_names
 from tests.checker.random_outages import RandomOutages
 from tests.checker.random_reports import SECOND, Value
 from tests.checker.random_run import RandomRun
@@ -31,6 +32,8 @@ VARIED_EXITS = 0.3
 """The share of histories whose servers exit in all ways."""
 SIZED = 0.7
 """Part of the histories from after `gray-failures`, whose faults have sizes and meet packets or not."""
+NAMED = 0.25
+"""Part of the histories with wrong names and moves."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -80,6 +83,8 @@ def random_history(seed: int) -> RandomHistory:
         ops = with_readers(ops, run.hosts, readers_rng)
     if (sizes_rng := random.Random(f"{seed} sizes")).random() < SIZED:
         ops = with_sizes(ops, sizes_rng)
+    if (names_rng := random.Random(f"{seed} names")).random() < NAMED:
+        ops = with_names(ops, names_rng)
     if (exits_rng := random.Random(f"{seed} exits")).random() < VARIED_EXITS:
         ops = [with_another_exit(op, exits_rng) if op["f"] == "stopped" else op for op in ops]
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]

@@ -15,7 +15,8 @@ from onethrone.harness.systems.lease.acts_on_host import Event as Line
 from onethrone.harness.systems.lease.acts_on_host import Folder
 from tests.checker.lease_faults import KINDS, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
-from tests.checker.random_histories import RandomHistory, mutate
+from tests.checker.random_histories import NAMED, RandomHistory, mutate
+from tests.checker.random_names import with_names
 
 LINES = ("act", "lead", "want")
 Arrivals = list[tuple[int, Value]]
@@ -251,6 +252,8 @@ def random_lease_history(seed: int) -> RandomHistory:
     if rng.random() < 0.1:
         unjudged = rng.choice(("mutual-exclusion", "takeover", "fencing-tokens"))
         ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unjudged]}}
+    if (names_rng := random.Random(f"{seed} names")).random() < NAMED:
+        ops = with_names(ops, names_rng)
     return with_losses(ops, list(run.world.hosts), rng)
 
 

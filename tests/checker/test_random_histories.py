@@ -122,6 +122,9 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
     "read of a lost value": lambda sample: bool(sample.reads.of_lost_values),
     "gray majority": lambda sample: any(one.conditions and one.conditions.is_gray for one in sample.case.snapshots),
     "small fault": lambda sample: any(snapshot.faults.small for snapshot in sample.case.snapshots),
+    "own name": lambda sample: any(e[0] == "name" for one in sample.case.snapshots for e in one.faults.possible),
+    "allowance after wrong names": lambda sample: any(one.wrong_since for one in sample.case.names.all),
+    "allowance after a move": lambda sample: any(one.wrong_since is None for one in sample.case.names.all),
     "idle fault": lambda sample: any("idle" in op for op in sample.case.sorted),
 }
 

@@ -179,7 +179,8 @@ class Service:
         return [
             (expiry, time)
             for time in times
-            for expiry in waits_run_out(self.case, window.members, time, self.bound, window.failed, list(convicted))
+            for bound in [self.case.grown(self.bound, window.members, time)]
+            for expiry in waits_run_out(self.case, window.members, time, bound, window.failed, list(convicted))
         ]
 
     def served(self, begin: float, end: float) -> bool:
@@ -208,7 +209,8 @@ class Service:
 def is_excused(case: Case, window: Span, expiry: float, time: Interval, bound: float) -> bool:
     """Whether it is beside something gray, and within a known limit or from before those."""
     return window.gray is not None and (
-        not case.ensemble.has_sizes or is_known_limit(case, window, expiry, time[1], case.grown(bound, time))
+        not case.ensemble.has_sizes
+        or is_known_limit(case, window, expiry, time[1], case.grown(bound, window.hosts, time))
     )
 
 

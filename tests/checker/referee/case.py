@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cached_property
 from itertools import accumulate, takewhile
 
@@ -23,6 +23,7 @@ from tests.checker.referee.cluster import (
     periods,
     snapshots,
 )
+from tests.checker.referee.names import Names
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 NOT_JUDGED = "not judged"
@@ -95,15 +96,19 @@ class Case:
     def detection(self) -> float:
         return round(self.ensemble.detection_s * 1e9)
 
-    def grown(self, bound: float, time: Interval) -> float:
-        """A bound, and the most that the small faults of some instant of this time can add."""
+    @cached_property
+    def names(self) -> Names:
+        return Names(self.sorted, self.value, self.ensemble)
+
+    def grown(self, bound: float, hosts: Collection[str], time: Interval) -> float:
+        """A bound, the most that the small faults of some instant of this time can add, and the hosts' allowance."""
         begins = list(accumulate((op["time"] for op in self.sorted), max))
         added = [0.0]
         for snapshot, begin, end in zip(self.snapshots, begins, [*begins[1:], FOREVER], strict=True):
             if snapshot.faults.small and begin <= time[1] and time[0] < end:
                 most = {name: max(size[name] for size in snapshot.faults.small) for name in snapshot.faults.small[0]}
                 added.append(round(1e9 * (most["loss"] > 0) + 20e9 * most["delay_s"] + most["drift"] * bound))
-        return bound + max(added)
+        return bound + max(added) + self.names.allowance(hosts, time)
 
     @cached_property
     def reported_by(self) -> dict[str, list[Value]]:

@@ -24,7 +24,7 @@ FOREVER = float("inf")
 NOTHING: Effects = frozenset()
 ANYTHING: Effects = frozenset({("anything",)})
 LINKS = ("drops", "degraded")
-SERVERS = ("down", "paused", "clock", "disk", "data", "cpu")
+SERVERS = ("down", "paused", "clock", "disk", "data", "cpu", "name")
 GRADUAL = ("degraded", "clock", "disk")
 REPORTS = ("state", "started", "stopped")
 
@@ -97,7 +97,7 @@ def keys(ops: list[Value]) -> list[int]:
 
 def without_idle_links(ops: list[Value]) -> list[Value]:
     """The same ops.  But a fault that has met nothing within 100 s has no effects on links or disks, and is `idle`."""
-    ops, counted = list(ops), (*LINKS, "disk")
+    ops, counted = list(ops), (*LINKS, "disk", "name")
     starts: dict[str, list[int]] = {}
     for n, op in enumerate(ops):
         value = fields_of(op)
@@ -106,11 +106,28 @@ def without_idle_links(ops: list[Value]) -> list[Value]:
         elif is_stopped(op) and (places := starts.pop(value["fault"], None)):
             shown = [own if type(own) is dict else {} for own in (value.get("evidence") or {}).values()]
             is_idle = shown and all(own.get("packets") == 0 or own.get("syncs") == 0 for own in shown)
-            for place in places if is_idle and op["time"] - ops[places[0]]["time"] < 100 * 10**9 else ():
+            for place in places if op["time"] - ops[places[0]]["time"] < 100 * 10**9 else ():
                 step = ops[place]["value"]
-                effects = [{kind: of for kind, of in one.items() if kind not in counted} for one in step["effects"]]
-                ops[place] = {**ops[place], "idle": True, "value": {**step, "effects": effects}}
+                if wrong_names_of(step):
+                    ops[place] = without_unasked(ops[place], value.get("evidence") or {})
+                elif is_idle:
+                    effects = [{kind: of for kind, of in one.items() if kind not in counted} for one in step["effects"]]
+                    ops[place] = {**ops[place], "idle": True, "value": {**step, "effects": effects}}
     return ops
+
+
+def wrong_names_of(value: Value) -> set[tuple[str, str]]:
+    """Who asks for whose name, by the effects of a step."""
+    effects = [] if value["step"] == "stop" else value.get("effects") or []
+    return {(a, b) for effect in effects for a, hosts in effect.get("names", {}).items() for b in hosts}
+
+
+def without_unasked(op: Value, evidence: Value) -> Value:
+    """The same op, in which names are wrong only for the hosts that may have looked something up."""
+    asked = [(a, b) for a, b in sorted(wrong_names_of(op["value"])) if evidence.get(a, {}).get("lookups") != 0]
+    effects = [{kind: of for kind, of in one.items() if kind != "names"} for one in op["value"]["effects"]]
+    value = op["value"] | {"effects": [*effects, *({"names": {a: [b]}} for a, b in asked)]}
+    return op | {"value": value} | ({} if effects_of(value) else {"idle": True})
 
 
 def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
@@ -268,7 +285,7 @@ def summed(faults: list[tuple[Effects, Fault]], ensemble: Ensemble) -> tuple[Eff
     for effect in NOTHING.union(*(effects for effects, _ in faults)):
         sizes = [fields_of(fault.first).get("size") for effects, fault in faults if effect in effects]
         total = {name: sum((size or {}).get(name, 0) for size in sizes) for name in ("loss", "delay_s", "drift")}
-        is_gradual = effect[0] in (*GRADUAL, "cpu")
+        is_gradual = effect[0] in (*GRADUAL, "cpu", "name")
         if is_gradual and None not in sizes and is_small(total, ensemble):
             small.append(total)
         else:
@@ -458,7 +475,7 @@ class Snapshot:
         online = [voter for voter in now.ensemble.voters if not now.is_offline(voter)]
         for _ in online:
             hosts |= {a for a in online for b in hosts if not (now.is_cut_from(a, b) and now.is_cut_from(b, a))}
-        gray = {e for e in now.possible if e[0] in (*LINKS, "clock", "disk", "data", "cpu") and hosts.issuperset(e[1:])}
+        gray = {e for e in now.possible if e[0] not in ("down", "paused", "anything") and hosts.issuperset(e[1:])}
         return {name for name, fault in self.faults.items() if fault.possible & gray}
 
     def has_leader(self) -> bool:
@@ -539,6 +556,8 @@ def effects_of(value: Value) -> Effects | None:
         for kind, targets in effect.items():
             if kind in LINKS:
                 parsed |= {(kind, a, b) for a, senders in targets.items() for b in senders if a != b}
+            elif kind == "names":
+                parsed |= {("name", a) if a == b else ("degraded", a, b) for a, b in wrong_names_of(value)}
             elif kind == "clock" and value.get("runs_ordinarily"):
                 continue
             elif kind in SERVERS:
@@ -591,8 +610,12 @@ def remembered(situations: Situations, new: Situation) -> Situation:
     )
 
 
+def exit_causes(host: str) -> Effects:
+    return frozenset((kind, host) for kind in ("down", "disk", "name"))
+
+
 def crashed_after(last: Snapshot, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
-    stopped = {host for host in runs if runs[host] is False and not faults.ours & {("down", host), ("disk", host)}}
+    stopped = {host for host in runs if runs[host] is False and not faults.ours & exit_causes(host)}
     return frozenset(h for h in last.crashed | stopped if h not in known and ("down", h) not in faults.verified)
 
 
@@ -628,7 +651,7 @@ def data_after(last: Snapshot, op: Value, faults: Faults, runs: Runs, states: di
     if host in runs and op["f"] == "repaired":
         data = replace(data, repaired=data.repaired | {host}, corrupt=data.corrupt - {host})
         new |= {host} if data.began else set()
-    if host in runs and op["f"] == "stopped" and not faults.ours & {("down", host), ("disk", host)}:
+    if host in runs and op["f"] == "stopped" and not faults.ours & exit_causes(host):
         new |= {host} if is_on_trial(last, data, host) else set()
     return replace(data, recovering=data.recovering | new)
 

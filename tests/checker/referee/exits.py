@@ -26,7 +26,7 @@ class Server:
         self.host, self.run, self.groups, self.ordered = host, run, groups, ordered
         self.place = {op["index"]: n for n, op in enumerate(ordered)}
         self.boot = run.ensemble.boot_ns
-        self.hit = [any(self.may_have(kind, n) for kind in ("down", "disk", "data")) for n in range(len(run.sorted))]
+        self.hit = [self.may_have(n, "down", "disk", "data", "name") for n in range(len(run.sorted))]
         self.exits: dict[int, list[Value]] = {}
         """By the place of the first, the reports of each exit."""
         first: int | None = None
@@ -39,8 +39,8 @@ class Server:
                 first = n if first is None or len(pids - {None}) > 1 else first
                 self.exits.setdefault(first, []).append(op)
 
-    def may_have(self, kind: str, n: int) -> bool:
-        return (kind, self.host) in self.run.snapshots[n].faults.possible
+    def may_have(self, n: int, *kinds: str) -> bool:
+        return any((kind, self.host) in self.run.snapshots[n].faults.possible for kind in kinds)
 
     def is_ours(self, n: int) -> bool:
         value = fields_of(self.run.sorted[n])
@@ -78,10 +78,10 @@ class Server:
             m = places.get(op["index"], m)
             is_down = run.snapshots[m].runs[self.host] is False
             if op["process"] == "nemesis" or op["f"] == "started":
-                if bad_disk and not self.may_have("disk", m):
+                if bad_disk and not self.may_have(m, "disk", "name"):
                     kept = any(has_role(group.snapshots[k].states[self.host]) for group, k in self.in_groups(op))
                     until = op["time"] + self.boot if kept else FOREVER
-                bad_disk = self.may_have("disk", m) and (bad_disk or op["type"] != "invoke")
+                bad_disk = self.may_have(m, "disk", "name") and (bad_disk or op["type"] != "invoke")
                 until = FOREVER if self.hit[m] and is_down else until
             elif op["f"] == "stopped" and m in self.exits and self.is_ours(m):
                 until = FOREVER

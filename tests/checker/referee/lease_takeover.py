@@ -76,14 +76,14 @@ class Takeover:
             return True
         leaders = {host for host in voters if leads(snapshot.states[host]) and not now.is_offline(host)}
         others = frozenset(
-            e for e in effects if e[0] not in ("disk", "cpu", "degraded") or not voters.issuperset(e[1:])
+            e for e in effects if e[0] not in ("disk", "cpu", "name", "degraded") or not voters.issuperset(e[1:])
         )
         has_gray_leader = now.conditions.is_gray and not leaders <= now.conditions.members
         return has_gray_leader or not self.able(others, now.conditions.members)
 
     def able(self, effects: Effects, majority: Hosts | None) -> list[str]:
         on_store = {effect[0] for effect in effects if set(effect[1:]) <= set(self.case.voters)}
-        is_slow = on_store & {"degraded", "clock", "disk", "cpu"}
+        is_slow = on_store & {"degraded", "clock", "disk", "cpu", "name"}
         if majority is None or is_slow or any(e[0] == "anything" for e in effects):
             return []
         awake = [host for host in self.case.candidates if not effects & {("down", host), ("paused", host)}]
@@ -96,7 +96,7 @@ class Takeover:
         cuts = [effects & {("drops", host, voter), ("drops", voter, host)} for voter in self.case.voters]
         if cuts and all(cuts):
             return False
-        is_slow = any((kind, host) in effects for kind in ("clock", "disk", "cpu"))
+        is_slow = any((kind, host) in effects for kind in ("clock", "disk", "cpu", "name"))
         return (lossy or is_slow) and ("down", host) not in effects
 
     def is_slight(self, n: int) -> bool:
@@ -165,8 +165,8 @@ class Takeover:
         counted = restarts[:1] or [start for start in starts if start <= since][-1:]
         return max([t, *(start + self.case.boot for start in counted)])
 
-    def measured(self, idle_times: list[Interval]) -> Iterator[tuple[Interval, bool, float]]:
-        """Each span, whether a candidate is gray in it, and its bound with the error of the last holder's clock."""
+    def measured(self, idle_times: list[Interval]) -> Iterator[tuple[Interval, bool, float, list[str]]]:
+        """Each span, whether a candidate is gray in it, its bound with the last holder's clock error, who is able."""
         case = self.case
         for first, over in self.periods:
             effects = case.snapshots[first].faults.possible
@@ -183,7 +183,7 @@ class Takeover:
                         if act["process"] in hosts and began <= act["time"] <= ended
                     ]
                     span = (start, end if over is None else min(end, earliest(case.sorted[over])))
-                    yield span, bool(gray), case.takeover + min(sum(errors), 2**62)
+                    yield span, bool(gray), case.takeover + min(sum(errors), 2**62), able
 
     # What must be explained
 
@@ -204,7 +204,10 @@ class Takeover:
             for hosts, size, (begin, end) in case.clock_faults
             if size is not None and hosts & set(case.voters) and begin < stretch[1] and stretch[0] < end
         )
-        overdue = (stretch[0] + case.boot + convergence + errors, stretch[1])
+        overdue = (
+            stretch[0] + case.boot + convergence + errors + case.names.allowance(case.voters, stretch),
+            stretch[1],
+        )
         return length([stretch]) <= case.takeover or not any(
             (self.is_doubtful(first) and shared(stretch, self.lasts(first, over)))
             or (self.states[first] == "unobserved" and shared(overdue, self.lasts(first, over)))
@@ -225,10 +228,10 @@ class Takeover:
         guessed = case.assumed and not case.terms.get("takeover_stated")
         withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
         for idle in self.idle_times:
-            lengths = [end - begin for (begin, end), _, _ in self.measured([idle])]
+            lengths = [end - begin for (begin, end), *_ in self.measured([idle])]
             judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover
-        for span, has_gray_rival, allowed in self.measured(self.idle_times):
-            bound = case.grown(allowed, span)
+        for span, has_gray_rival, allowed, able in self.measured(self.idle_times):
+            bound = min(case.grown(allowed, {host, *(case.voters or case.candidates)}, span) for host in able)
             ran_out = waits_run_out(case, self.hosts, span, bound, [], [])
             long = waits_run_out(case, self.hosts, span, bound + 2 * case.lease, [], []) if has_gray_rival else ran_out
             for time in ran_out:

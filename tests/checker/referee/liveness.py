@@ -308,7 +308,7 @@ def signs_of_stepping_down(case: Case, hosts: Hosts, time: Interval) -> list[Int
 def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: bool) -> tuple[list[float], bool]:
     """When the bound ran out in a measured time, and whether only witnesses keep that from having happened."""
     time = (time[0], min(time[1], case.known_until()))
-    bound = case.grown(bound, time)
+    bound = case.grown(bound, span.hosts, time)
     ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, [])
     if not ran_out or case.value.get("complete_reports", True):
         return ran_out, False
@@ -440,7 +440,7 @@ def gray_failures(case: Case) -> str:
     standing = [
         expiry
         for span, expiry, time in waits
-        if not is_known_limit(case, span, expiry, time[1], case.grown(bound, time))
+        if not is_known_limit(case, span, expiry, time[1], case.grown(bound, span.hosts, time))
     ]
     withdrawn = any(map(case.after_a_lost_sync, ran_out))
     verdict = case.of_time(standing, unknown=unknown or withdrawn, tested=True)

@@ -74,7 +74,7 @@ class Stretch:
 
 def explains(case: Case, stretch: Stretch, bound: float) -> bool:
     time = (stretch.time[0], min(stretch.time[1], case.known_until()))
-    bound = case.grown(bound, time)
+    bound = case.grown(bound, stretch.hosts, time)
     leaderless = length(outside(time, stretch.brief))
     if leaderless <= bound:
         return True
@@ -223,6 +223,7 @@ class Account:
             yield [self.between(0, alive)]
         hindered = [impairs(snapshot.faults.verified, host) or host in snapshot.absent for snapshot in snapshots]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
+        excused += self.case.names.hindrances(host)
         yield from (outside(self.between(n, over), excused) for n, over in spans(booting) if booting[n])
 
     def has_slow_boot(self) -> bool:
