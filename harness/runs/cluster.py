@@ -35,6 +35,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.harness.systems.services import shared_volumes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import Backend
 
@@ -87,7 +88,8 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
     services = spec.names[len(own.names) :]
     with contextlib.ExitStack() as stack:
         if spec.provisioned:
-            progress.log(f"making {own.text}" + f", and {plural(len(services), 'more host')} for services" * bool(services))
+            more = f", and {plural(len(services), 'more host')} for services" if services else ""
+            progress.log(f"making {own.text}{more}")
         hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
@@ -116,18 +118,24 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
 
 
 def spec_with_services(plan: Plan) -> HostSpec:
-    """The plan's hosts, and then one for each service.  Raises UsageError if those cannot be made."""
+    """The plan's hosts, and then one for each service.  Raises UsageError if only a lab can do what they need."""
     spec = host_spec(plan.hosts)
-    services = () if plan.attach.enabled else system_of(plan).profile().services
-    if not services:
+    if plan.attach.enabled:
         return spec
-    if spec.scheme != "lab":
-        names = join_names([service.startup.name for service in services])
+    system = system_of(plan)
+    services = system.profile().services
+    if spec.scheme == "lab":
+        count = len(spec.names) + len(services)
+        return registry.parse(f"lab:{count}") if services else spec
+    needs = [f"a host for the service {service.startup.name}" for service in services]
+    needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
+    if needs:
         raise UsageError(
-            f"only a lab adds hosts for services, and these hosts are none: {names} would have nowhere to run",
+            f"only a lab that is made for the run has {join_names(list(dict.fromkeys(needs)))}",
+            where=spec.text,
             remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
         )
-    return registry.parse(f"{spec.scheme}:{len(spec.names) + len(services)}")
+    return spec
 
 
 def check_together(

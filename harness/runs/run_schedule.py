@@ -25,14 +25,14 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.systems import mixed
+from onethrone.harness.systems import mixed, services
 from onethrone.harness.systems.interface import (
     Ensemble,
     System,
     Versioned,
 )
 from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, STEP_DOWN
+from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -139,6 +139,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     own.
     """
     system_name, candidates = system.profile().name, system.profile().candidates
+    uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
+    by_address = f"{system_name} knows its servers by their addresses, not by names"
     capabilities = {}
     for name, of_host in of_hosts.items():
         server = system.server(name)
@@ -153,8 +155,11 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
             why = "a candidate has no data directory" if name in candidates else why
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        elif why := services.why_no_data_faults(server):
+            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
+        own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
 
@@ -249,14 +254,14 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     candidates, names = len(system.profile().candidates), host_names(plan)
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
-        services = [service.startup.name for service in system.profile().services]
-        spared = f" No fault can hit a service: {', '.join(services)}." if services else ""
+        spared = ", ".join(service.startup.name for service in system.profile().services)
         raise UsageError(
             "\n".join(
                 f"{written_schedule.name_of(plan.nemesis.schedule)}: {wrong.fault}: {wrong.message}"
                 for wrong in mistakes
             ),
-            remedy=f"Leave these faults out, or aim them at another target, such as {others}.{spared}",
+            remedy=f"Leave these faults out, or aim them at another target, such as {others}."
+            + f" No fault can hit a service: {spared}." * bool(spared),
         )
 
 

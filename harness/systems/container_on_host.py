@@ -41,6 +41,8 @@ from typing import Any, NoReturn
 
 PROGRAM, CONFIGURATION, FOLDER = "container_on_host.py", "container.json", "container"
 DATA_DIR = f"{FOLDER}/data"
+SHARED = "/run/onethrone-shared"
+"""Holds the volumes that have a name.  All hosts of a lab see this folder (`harness.hosts.provision.lab_host`)."""
 FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
 """Docker's exit statuses for what did not start."""
 HOST_VARIABLES = "ONETHRONE_HOST_VARIABLES"
@@ -472,7 +474,8 @@ class Launcher:
         is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
         name = target[1:].replace("%", "%25").replace("/", "%2F")[-200:]
         own = f"{self._folder}/{'data/volumes' if is_data else 'fixed'}/{name}"
-        path = os.path.join(self._setup.base, volume.get("host_path") or own)
+        shared = volume.get("name") and f"{SHARED}/volume-{volume['name'].replace('/', '%2F')[-200:]}"
+        path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)
         if not os.path.exists(path):
             self._create(path, source or resolve(self._root, target), volume.get("attributes"), user)
         return _bind(os.path.realpath(path), target, read_only=read_only)

@@ -1,6 +1,6 @@
 """A server's health check, which runs for as long as the server does, by Docker's rules.
 
-A server's definition has it as `health`: {"argv", "interval_s", "timeout_s", "retries", "start_period_s"}.
+A server's definition has it as `health`: {"test", "interval_s", "timeout_s", "retries", "start_period_s"}.
 
 The rules:
 
@@ -71,7 +71,7 @@ class Health:
         self._output = b""
         try:
             self._check = subprocess.Popen(
-                ["timeout", "-s", "KILL", "%.3f" % self._rules["timeout_s"], *self._rules["argv"]],
+                ["timeout", "-s", "KILL", "%.3f" % max(0.1, self._rules["timeout_s"]), *self._rules["test"]],
                 bufsize=0,
                 cwd=self._definition.get("cwd") or None,
                 env={**os.environ, **self._definition.get("env", {})},
@@ -101,5 +101,5 @@ class Health:
 
     def _plan_next(self) -> None:
         now, interval_s = time.monotonic(), self._rules["interval_s"]
-        early_s = max(PAUSE_MIN_S, (now - self._started_at) / 4)
-        self._due_at = now + (interval_s if self._has_passed else min(interval_s, early_s))
+        pause_s = interval_s if self._has_passed else min(interval_s, (now - self._started_at) / 4)
+        self._due_at = now + max(PAUSE_MIN_S, pause_s)
