@@ -31,8 +31,8 @@ from onethrone.harness.common.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.results import run_op
-from onethrone.harness.systems import program_cache
-from onethrone.harness.systems.interface import Program, System
+from onethrone.harness.systems import program_cache, tools
+from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
 from onethrone.nemesis.formatting import join_names
@@ -117,7 +117,7 @@ def installed(
     """
     require_files(system, remotes)
     hosts = {
-        host: HostPrograms(ProgramStore(remote, privilege[host], directory), system.server(host).needed_programs)
+        host: HostPrograms(ProgramStore(remote, privilege[host], directory), _needed(system.server(host)))
         for host, remote in remotes.items()
     }
     with contextlib.ExitStack() as stack:
@@ -126,6 +126,10 @@ def installed(
         _upload(fetching, progress)
         _check(hosts)
         yield hosts
+
+
+def _needed(server: ServerSpec) -> Sequence[Program]:
+    return [*server.needed_programs, *([tools.for_hosts("crun")] if server.container else [])]
 
 
 def _fetch(hosts: Sequence[HostPrograms], stack: contextlib.ExitStack) -> None:
@@ -178,7 +182,7 @@ def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
     commands, modules = [], []
     for program, tree in trees.items():
         top, root = f"{PROGRAM_LINKS}/{tree.name}", _root(program, tree)
-        if program.image:
+        if program.image or program.is_data:
             continue
         if not program.upload:
             commands += [f"{top}/bin"]
@@ -196,7 +200,7 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
     def problems_on(host: HostPrograms) -> list[tuple[str, str]]:
         problems = []
         for user, group in itertools.groupby(host.programs, lambda program: program.user):
-            programs = {program.name: program for program in group if not program.image}
+            programs = {program.name: program for program in group if not (program.image or program.is_data)}
             lenient = {name: bool(program.pypi or program.debian) for name, program in programs.items()}
             checked = host.store.check(user, _search_paths(host.trees), lenient)
             host.environment = checked.environment

@@ -155,7 +155,7 @@ class Setup:
         self.config = _load(os.path.join(base, CONFIGURATION))
         tree = os.path.realpath(os.path.join(base, "programs", self.config["name"]))
         self.rootfs = os.path.join(tree, "rootfs")
-        self.image = _load(os.path.join(tree, "image.json"))
+        self.image = _load(os.path.join(tree, "image.json")).get("config") or {}
         self.hostname = self.config["hostname"] or os.uname().nodename
         of_image = dict(entry.partition("=")[::2] for entry in self.image.get("Env") or ())
         self.environment = {"PATH": PATH, "HOSTNAME": self.hostname, **of_image, **self.config["environment"]}
@@ -186,6 +186,20 @@ class Setup:
         of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
+
+    def server_processes(self) -> list[int]:
+        """Process 1 and what descends from it, as the host numbers them."""
+        parents = {}
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            with contextlib.suppress(OSError, IndexError):
+                parents[int(name)] = int(_stat(int(name))[1])
+        try:
+            pids = [_running(self.base)["init"][0]]
+        except (OSError, KeyError):
+            return []
+        for pid in pids:
+            pids += [child for child, parent in parents.items() if parent == pid]
+        return pids
 
     def shell(self, script: str, verb: str) -> list[str]:
         """The command that runs a shell script, with the image's programs in the container.
@@ -289,9 +303,13 @@ def _wait(pid: int) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
-def _identity(pid: int) -> list[int]:
+def _stat(pid: int) -> list[bytes]:
     with open(f"/proc/{pid}/stat", "rb") as file:
-        return [pid, int(file.read().rpartition(b")")[2].split()[19])]
+        return file.read().rpartition(b")")[2].split()
+
+
+def _identity(pid: int) -> list[int]:
+    return [pid, int(_stat(pid)[19])]
 
 
 def _crun(folder: str, program: str = "crun") -> list[str]:
@@ -549,17 +567,6 @@ def run(base: str, argv: Sequence[str]) -> int:
 # ---- a command beside the server -------------------------------------------------------------------------------------
 
 
-def processes(base: str) -> list[int]:
-    """The processes in the container, as the host numbers them."""
-    pids = []
-    with contextlib.suppress(OSError, KeyError):
-        namespace = os.readlink(f"/proc/{_running(base)['init'][0]}/ns/pid")
-        for name in filter(str.isdecimal, os.listdir("/proc")):
-            with contextlib.suppress(OSError):
-                pids += [int(name)] * (os.readlink(f"/proc/{name}/ns/pid") == namespace)
-    return pids
-
-
 def _running(base: str) -> dict[str, Any]:
     """The status of a container that runs.  Raises OSError and KeyError."""
     status: dict[str, Any] = _load(os.path.join(base, FOLDER, "status.json"))
@@ -588,12 +595,15 @@ def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
     import select
 
     keep_mounts_private()
-    process, pid_file = _load(f"{folder}/config.json")["process"], f"{folder}/crun/exec-{os.getpid()}"
+    bundle, pid_file = _load(f"{folder}/config.json"), f"{folder}/crun/exec-{os.getpid()}"
+    process = bundle["process"]
     variables = dict(entry.split("=", 1) for entry in process["env"] if not entry.startswith("FAKETIME"))
     if variables.get("LD_PRELOAD", "").startswith("/dev/"):  # a fault skews the server's clock alone
         variables["LD_PRELOAD"] = variables["LD_PRELOAD"].partition(" ")[2]
     environment = [f"{name}={value}" for name, value in {**variables, **added_variables()}.items()]
-    _save(f"{pid_file}.json", {**process, "args": list(argv), "env": environment})
+    cwd = os.path.join(os.path.dirname(folder), "data")  # a system file's working directory, if the container has it
+    cwd = cwd if any(mount["destination"] == cwd for mount in bundle["mounts"]) else process["cwd"]
+    _save(f"{pid_file}.json", {**process, "cwd": cwd, "args": list(argv), "env": environment})
     ended, on_signal = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.set_wakeup_fd(on_signal)
     signal.signal(signal.SIGCHLD, lambda *_: None)

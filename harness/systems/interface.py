@@ -471,6 +471,7 @@ class Program:
         image: The reference of its image, or the absolute path of an archive of one.
         version: The release to fetch.  Empty for the one that is newest when it is first fetched.
         user: The user that runs it.
+        is_data: Whether it only has to be on the hosts, like the source of a volume.  It is on no search path.
     """
 
     name: str
@@ -481,6 +482,7 @@ class Program:
     version: str = ""
     user: str = "root"
     image: str = ""
+    is_data: bool = False
 
     @property
     def is_fetched(self) -> bool:
@@ -613,7 +615,7 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.  Its image, its volumes' sources and crun join
+        container: The container in which the server runs, if it does.  Its image and its volumes' sources join
             `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
             replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
             supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
@@ -666,8 +668,8 @@ class ServerSpec:
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
         if container := self.container:
-            own = [Program(container.name, image=container.image), Program("crun", debian="crun")]
-            own += [Program(name, upload=source) for name, source in container.uploads().items()]
+            own = [Program(container.name, image=container.image)]
+            own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
             return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:
             return self.programs

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Command, Heartbeat, Node, ServerSpec
 from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host, clocks_on_host
-from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system import commands_on_host, images
 from onethrone.harness.systems.toml_system.log import LOG
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
 
@@ -41,6 +42,7 @@ class CandidateSpec:
         ready: A command that exits with 0 while the candidate leads or could take over.
         cleanup: A command that runs when the run ends, to remove what a killed candidate left, such as an address.
         restart_s: Seconds after which a candidate that has exited is started again.
+        container: The container in which it runs, if it does.  It gets `env` and the working directory.
     """
 
     start: str
@@ -56,6 +58,7 @@ class CandidateSpec:
     ready: str = ""
     cleanup: str = ""
     restart_s: float = 1.0
+    container: Container | None = None
 
 
 def server(spec: CandidateSpec, node: Node) -> ServerSpec:
@@ -64,7 +67,9 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
     program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
     check_log = ("python3", "-B", f"{directory}/commands_on_host.py", program[-1], commands_on_host.CHECK_LOG)
     modules = [Path(str(module.__file__)) for module in _PROGRAMS]
+    environment = {**candidate_on_host.ENVIRONMENT, **spec.env}
     return ServerSpec(
+        container=spec.container and images.with_folder(replace(spec.container, environment=environment), directory),
         identity=f"candidate {node.host}",
         command=Command(
             (*program, "run"),
@@ -79,7 +84,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
         files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: partial(_configuration, spec)},
         logs=(LOG,),
         check_log=check_log if spec.log_files else (),
-        user=spec.user,
+        user="" if spec.container else spec.user,
         # Whether its clock can be skewed shows only once it runs (`clocks_on_host`).
         unsupported_faults={"cut-clients": _NO_CLIENTS},
         unwrap=acts.unwrap,
@@ -92,6 +97,7 @@ def _configuration(spec: CandidateSpec) -> bytes:
     configuration = {
         **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
         **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
+        "container": spec.container is not None,
         "env": dict(spec.env),
         "files": dict(spec.files),
         "log_files": list(spec.log_files),

@@ -244,8 +244,8 @@ class Life:
             os.setgid(commands.credentials["group"])
             os.setuid(commands.credentials["user"])
         # With the trap, the shell waits for its command after SIGTERM, and exits with that command's code.
-        script = f"trap exit TERM; {commands.config['start']}"
-        argv = [*commands.config["wrappers"], "sh", "-c", script]
+        script = ("" if commands.container else "trap exit TERM; ") + commands.config["start"]
+        argv = [*commands.config["wrappers"], *commands.shell(script, starts=True)]
         os.execvpe(argv[0], argv, commands.environment())
 
 
@@ -552,8 +552,10 @@ class Reader:
 
     def _check_clock(self, stand_in: int, path: str) -> None:
         self._unchecked_clock = None
-        why = clocks.why_not_skewed(pid for pid, _, session in common.living_processes() if session == stand_in)
-        if not why and self._commands.output(f"test -r {shlex.quote(path)}", END_S)[0] == 1:
+        container = self._commands.container
+        pids = [pid for pid, _, session in common.living_processes() if session == stand_in]
+        why = clocks.why_not_skewed(container.server_processes() if container else pids)
+        if not (why or container) and self._commands.output(f"test -r {shlex.quote(path)}", END_S)[0] == 1:
             why = f"its user cannot read {path}"
         if why:
             self._record(unskewed=why)
@@ -568,7 +570,7 @@ class Reader:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
         if self._commands.config["cleanup"] and self._started.is_set():
-            code, output = self._commands.output(self._commands.config["cleanup"], END_S)
+            code, output = self._commands.output(self._commands.config["cleanup"], END_S, starts=True)
             if code != 0:
                 common.log_event(
                     error=f"`cleanup` failed with exit code {code}: {(output or '')[-common.QUOTED_MAX :]}"

@@ -32,7 +32,7 @@ from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.lease import acts, stores
-from onethrone.harness.systems.toml_system import commands_on_host, placeholders, programs, schema, sources
+from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
 
 NO_STORE = stores.NONE
@@ -143,6 +143,8 @@ def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Va
         programs=programs.decode(file.programs, path, problems),
         events=schema.decode_events(file.events, problems),
     )
+    if images.image_of(file.programs) and "user" not in document:
+        file = msgspec.structs.replace(file, user="")
     problems += [*_problems(file, document), *_contract_problems(file, document), *_claim_problems(file)]
     if isinstance(document.get("store"), str) and (problem := store_problem(file.store)):
         problems.append(Problem("", "store", problem))
@@ -156,7 +158,8 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     yield from schema.null_characters({"": file, "probe": file.probe})
     yield from schema.name_problems(file.name)
     yield from schema.timeout_problems(file.shortest_timeouts, file.settings)
-    if isinstance(document.get("start", ""), str) and not file.start.strip():
+    yield from images.problems(file.programs, file.log_files)
+    if isinstance(document.get("start", ""), str) and not (file.start.strip() or images.image_of(file.programs)):
         yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
     if problem := count_problem(file.store, file.stores):
         yield Problem("", "stores", problem)

@@ -29,6 +29,7 @@ import tomli_w
 from onethrone.harness import Option, UsageError
 from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, programs
+from onethrone.harness.systems.images import reference
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.lease import file, stores
 from onethrone.harness.systems.lease.needs import Needs, is_script, may_be_secret
@@ -36,6 +37,8 @@ from onethrone.harness.systems.uploads import IGNORED
 
 Result = TypeVar("Result")
 
+IMAGE = "image"
+"""The key of an image under `[programs]`.  In `start`, it stands for the image's entrypoint."""
 SCRIPTS_MAX = 20
 """Maximum number of scripts in a folder that goes under `[files]`.  A larger one is an upload."""
 _SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
@@ -58,7 +61,9 @@ class CandidateOptions:
 def document(options: CandidateOptions, folder: Path) -> Document:
     """The file for a user whose current directory is `folder`.  Its paths are absolute.  Raises UsageError."""
     needs = Needs(folder)
-    start = _in_option(Option("candidate"), needs.add_command, options.candidate.strip())
+    image, command = _split_image(options.candidate.strip(), folder)
+    start = _in_option(Option("candidate"), needs.add_command, f"true {command}".strip() if image else command)
+    start = start.replace("true", IMAGE, 1) if image else start
     probe = _in_option(Option("probe"), needs.add_command, options.probe)
     for path in options.uploads:
         _in_option(Option("upload"), needs.add_path, path)
@@ -66,10 +71,12 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     uploads = {_label(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
     links = [_link(label, name) for label, (name, _) in uploads.items()]
     packages, version = _packages(options.pypi)
+    if image and packages:
+        raise UsageError("a candidate in an image cannot use it; install the package in the image", where=Option("pypi"))
     store = checked_store(options, folder)
     is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
     keys = {
-        "name": _name(needs.paths, start),
+        "name": _name({}, re.sub(r"[:@].*", "", image.rpartition("/")[2])) if image else _name(needs.paths, start),
         "store": store,
         "stores": options.stores,
         "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
@@ -78,9 +85,25 @@ def document(options: CandidateOptions, folder: Path) -> Document:
         "lease": options.lease_s and {"duration_s": "{lease_s}"},
         "probe": probe and {"command": probe},
         "files": {name: {"from": str(path)} for name, path in scripts.items()},
-        "programs": packages | {label: {"upload": str(path)} for label, (_, path) in uploads.items()},
+        "programs": ({IMAGE: {"image": image}} if image else {})
+        | packages
+        | {label: {"upload": str(path)} for label, (_, path) in uploads.items()},
     }
     return {key: value for key, value in keys.items() if value}
+
+
+def _split_image(candidate: str, folder: Path) -> tuple[str, str]:
+    """The image with which `--candidate` begins, or "", and the rest.  Its tag or its registry tells it from a program.
+
+    >>> [_split_image(text, Path("/"))[0] for text in ("op:1.2 -v", "ghcr.io/me/op", "docker://op", "bin/op", "op")]
+    ['op:1.2', 'ghcr.io/me/op', 'op', '', '']
+    """
+    first, _, rest = candidate.partition(" ")
+    path, name = os.path.normpath(folder / os.path.expanduser(first)), first.removeprefix("docker://")
+    if first.endswith((".tar", ".tar.gz", ".tgz")):
+        return path, rest
+    has_marks = ":" in first or ("/" in first and re.search(r"\w\.\w|^localhost$", first.partition("/")[0]))
+    return (name, rest) if has_marks and reference.parse(name) and not os.path.exists(path) else ("", candidate)
 
 
 def _reads_lease_time(start: str, scripts: Iterable[Path]) -> bool:

@@ -44,7 +44,7 @@ from onethrone.harness.systems.lease import candidate, stores
 from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.toml_system import patterns, programs
+from onethrone.harness.systems.toml_system import images, patterns, programs
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import read_document
 from onethrone.harness.systems.toml_system.system import (
@@ -209,7 +209,9 @@ class LeaseSystem:
             "ONETHRONE_LEASE_S": f"{self._lease_s:g}",
             "ONETHRONE_PEERS": ",".join(other.address for other in self._nodes.values() if other is not node),
         }
+        uses_folder = bool(file.files or file.log_files)
         return CandidateSpec(
+            container=images.container_of(file.programs, file.user, node.directory, uses_folder=uses_folder),
             start=fill(file.start, values),
             user=file.user,
             env=environment | self.store.environment(node, index),

@@ -42,6 +42,7 @@ class ProgramEntry(msgspec.Struct, frozen=True):
     upload: str = ""
     debian: str = ""
     version: str = ""
+    image: str = ""
 
 
 def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem]) -> dict[str, Program]:
@@ -54,18 +55,31 @@ def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem])
             continue
         unreadable: list[Problem] = []
         program = Program(name, **msgspec.structs.asdict(toml.decode(value, ProgramEntry, unreadable)))
+        if is_archive(program.image):
+            program = dataclasses.replace(program, image=_absolute(program.image, system_file))
         messages = [f"{problem.key}: {problem.message}" for problem in unreadable] or list(_problems(program))
         problems += [Problem("programs", name, message) for message in messages]
         if not messages:
-            upload = program.upload and os.path.normpath(_origin(system_file) / os.path.expanduser(program.upload))
+            upload = program.upload and _absolute(program.upload, system_file)
             decoded[name] = dataclasses.replace(program, upload=upload)
     return decoded
 
 
+def is_archive(image: str) -> bool:
+    """Whether an image is given as a path, and not by its name."""
+    return image.startswith(("/", ".", "~")) or image.endswith((".tar", ".tar.gz", ".tgz"))
+
+
+def _absolute(path: str, system_file: Path) -> str:
+    return os.path.normpath(_origin(system_file) / os.path.expanduser(path))
+
+
 def _problems(program: Program) -> Iterator[str]:
-    if program.version and not program.is_fetched:
+    if program.image and program.version:
+        yield f'version belongs in the name of an image, as in "{program.name}:{program.version}"'
+    elif program.version and not program.is_fetched:
         yield "version needs conda, pypi or upload: we do not choose the release of what the hosts have installed"
-    elif program.version != _VERSION:
+    elif _VERSION not in program.version + program.image:
         yield from programs.problems(program)
     else:
         yield f'{_VERSION} needs a default under [settings], as in version = "1.2.3"'
@@ -82,7 +96,8 @@ def _origin(system_file: Path) -> Path:
 
 def note_origin(document: toml.Document, system_file: Path, target: Path) -> None:
     """Let the copy `target` of a TOML system find its uploads.  Raises OSError."""
-    if any(isinstance(entry, dict) and "upload" in entry for entry in _table(document).values()):
+    entries = [entry for entry in _table(document).values() if isinstance(entry, dict)]
+    if any("upload" in entry or is_archive(str(entry.get("image", ""))) for entry in entries):
         sources.folder_of(target).mkdir(exist_ok=True)
         files.write_atomically(sources.folder_of(target) / ORIGIN, os.fsencode(_origin(system_file)))
 
@@ -98,9 +113,11 @@ def of_document(document: toml.Document, system_file: Path) -> list[Program]:
 
 
 def versioned(document: toml.Document, system_file: Path, settings: Mapping[str, Any]) -> Program | None:
-    """The first program whose release the setting `version` selects.  An upload keeps `{version}` in its path."""
+    """The first program whose release the setting `version` selects.  An upload or an image keeps `{version}`."""
     table = _table(placeholders.with_settings(document, {**settings, "version": _VERSION}))
     for name, entry in table.items():
+        if _VERSION in (image := entry.get("image", "")):
+            return Program(name, image=_absolute(image, system_file) if is_archive(image) else image)
         from_registry = entry.get("version") == _VERSION and "upload" not in entry
         if from_registry or _VERSION in entry.get("upload", ""):
             return decode({name: entry | {"version": ""}}, system_file, []).get(name)
@@ -110,6 +127,8 @@ def versioned(document: toml.Document, system_file: Path, settings: Mapping[str,
 def needed(declared: Iterable[Program], start: str, user: str) -> list[Program]:
     """The programs to check on the hosts: those of the table, and the one that `start` certainly runs."""
     by_name = {program.name: program for program in declared}
+    if any(program.image for program in by_name.values()):  # see `commands_on_host`, rule 5
+        return list(by_name.values())
     if name := command_of(start):
         by_name.setdefault(name, Program(name))
     return [dataclasses.replace(program, user=user) for program in by_name.values()]

@@ -27,7 +27,7 @@ from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
-from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
+from onethrone.harness.systems.toml_system import claims, images, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
@@ -67,6 +67,8 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         events=decode_events(system.events, problems),
         claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
     )
+    if images.image_of(system.programs) and "user" not in document:
+        system = msgspec.structs.replace(system, user="")
     problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)
     return system
@@ -174,9 +176,10 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
-    if "start" not in document:
+    yield from images.problems(system.programs, system.log_files)
+    if "start" not in document and not images.image_of(system.programs):
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    elif isinstance(document["start"], str) and not system.start.strip():
+    elif isinstance(document.get("start"), str) and not system.start.strip():
         yield Problem("", "start", "is empty; it needs the command that runs a server")
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
@@ -196,6 +199,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
+    if system.data_dir.startswith("/") and images.image_of(system.programs):
+        return
     if system.survives_power_cut and not system.data_dir:
         yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):

@@ -16,6 +16,8 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.container_on_host import DATA_DIR
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import (
     RUN_S,
     ClientSpec,
@@ -25,6 +27,7 @@ from onethrone.harness.systems.interface import (
     Features,
     Node,
     Profile,
+    Program,
     ServerPort,
     ServerSpec,
     System,
@@ -33,7 +36,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import Timeout
-from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, programs, steps_on_host
+from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, images, programs, steps_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.names import ServerNames
@@ -197,7 +200,10 @@ class TomlSystem:
     def _server(self, host: str) -> ServerSpec:
         file, values, directory = self._file, self._values(host), self._nodes[host].directory
         argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
-        data_dir, folder = fill(file.data_dir, values), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
+        container, folder = self._container(host), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
+        data_dir = self._data_dir(host) and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, self._data_dir(host)))
+        if container and not data_dir and (file.data_dir or container.working_dir != folder):
+            data_dir = DATA_DIR
         exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
@@ -211,23 +217,43 @@ class TomlSystem:
                 STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes,
                 COMMANDS: lambda: json.dumps(self._configuration(host)).encode(),
             },
-            programs=programs.needed(file.programs.values(), "" if self._attached else file.start, file.user),
+            programs=programs.needed(self._programs(), "" if self._attached else file.start, file.user or "root"),
             logs=(LOG, commands_on_host.CLIENTS_LOG) if file.clients else (LOG,),
             check_log=(*argv, commands_on_host.CHECK_LOG) if file.log_files and not self._attached else (),
-            data_dir=data_dir and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir)),
+            data_dir=data_dir,
             generated_files=[f"{commands_on_host.WORKING_DIRECTORY}/{name}" for name in file.files],
             own_logs=[
                 posixpath.relpath(posixpath.join(folder, fill(name, values)), directory) for name in file.log_files
             ],
             hostname=self._nodes[host].name if self._uses_names else "",
-            user=file.user,
-            unsupported_faults=self._unsupported_faults(),
+            user="" if container else file.user,
+            container=images.with_folder(container, directory) if container and self._uses_folder else container,
+            unsupported_faults=self._unsupported_faults(container is not None),
             events=filled_events(file.events, values),
             init=partial(self._init_commands, host) if file.init else None,
             step_down=self._step(host, "step_down", STEP_DOWN_S) if file.step_down else (),
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
         )
+
+    def _container(self, host: str) -> Container | None:
+        """The container of a host's server.  It runs `start`, or its own command if that is empty."""
+        file, directory = self._file, self._nodes[host].directory
+        container = images.container_of(file.programs, file.user, directory, uses_folder=self._uses_folder)
+        return None if self._attached else container
+
+    @property
+    def _uses_folder(self) -> bool:
+        """Whether the file has anything in the working directory."""
+        file = self._file
+        return bool(file.files or file.log_files or file.init or (file.data_dir and not file.data_dir.startswith("/")))
+
+    def _data_dir(self, host: str) -> str:
+        """Empty if it is a path in the container."""
+        return "" if self._file.data_dir.startswith("/") else fill(self._file.data_dir, self._values(host))
+
+    def _programs(self) -> list[Program]:
+        return [program for program in self._file.programs.values() if not (self._attached and program.image)]
 
     def _parser(self, host: str) -> PatternLogParser:
         file = self._file
@@ -262,10 +288,12 @@ class TomlSystem:
         )
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
-    def _unsupported_faults(self) -> Mapping[str, str]:
-        reasons = {} if self._file.skew_clock else {"clock": NO_CLOCK}
-        if self._file.user == "root":
-            why = "its commands run as root, so their connections look like those of its clients"
+    def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
+        file = self._file
+        reasons = {} if file.skew_clock else {"clock": NO_CLOCK}
+        if (self.polls or file.ready or file.after_start) if has_container else file.user == "root":
+            how = "in its container" if has_container else "as root"
+            why = f"its commands run {how}, so their connections look like those of its clients"
             reasons |= dict.fromkeys(("cut-clients", *TO_CLIENTS), why)
         return reasons
 
@@ -274,11 +302,12 @@ class TomlSystem:
         file, values = self._file, self._values(host)
         address = self._nodes[host].client_address
         return {
-            "user": file.user,
+            "user": file.user or "nobody",
+            "container": self._container(host) is not None,
             "attached": self._attached,
             **{key: fill(getattr(file, key), values) for key in SERVER_COMMANDS},
             "boot_s": file.boot_s,
-            "data_dir": fill(file.data_dir, values),
+            "data_dir": self._data_dir(host),
             "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),
             "stored": fill(file.stored.command, values),

@@ -1,0 +1,53 @@
+"""A file whose `[programs]` name an image: its server, or its candidate, runs in a container of that image.
+
+The rules:
+
+1.  A file has at most one image.  Without `start`, the container runs the image's own entrypoint and command.
+2.  `user` is a user of the image.  The default is the image's own.
+3.  Commands run in the image's working directory, unless the file uses ours.  The container has ours at the same path.
+4.  Without a `data_dir` in our working directory, disk faults hit the container's volumes and its writable layer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from onethrone.harness.common.toml import Problem
+from onethrone.harness.systems.containers import Container, Volume
+from onethrone.harness.systems.interface import Program
+from onethrone.harness.systems.toml_system.commands_on_host import WORKING_DIRECTORY
+
+
+def image_of(programs: Mapping[str, Program]) -> Program | None:
+    return next((program for program in programs.values() if program.image), None)
+
+
+def problems(programs: Mapping[str, Program], log_files: Sequence[str]) -> Iterator[Problem]:
+    """What is wrong with a file's use of images."""
+    names = [name for name, program in programs.items() if program.image]
+    for name in names[1:]:
+        yield Problem("programs", name, f"a server runs in one image, and {names[0]} is one already")
+    if names and any(name.startswith("/") for name in log_files):
+        yield Problem("", "log_files", "cannot be in the image; log to stdout, or to a path in the working directory")
+
+
+def container_of(programs: Mapping[str, Program], user: str, directory: str, *, uses_folder: bool) -> Container | None:
+    """The container of a host whose run's folder is `directory`.  None if no program is an image."""
+    image = image_of(programs)
+    if image is None:
+        return None
+    uploads = [f"{directory}/programs/{name}" for name, program in programs.items() if program.upload]
+    return Container(
+        image=image.image,
+        name=image.name,
+        user=user,
+        working_dir=f"{directory}/{WORKING_DIRECTORY}" if uses_folder or uploads else "",
+        volumes=[Volume(target=path, host_path=path, read_only=True) for path in uploads],
+    )
+
+
+def with_folder(container: Container, directory: str) -> Container:
+    """The container, with our working directory in it."""
+    folder = f"{directory}/{WORKING_DIRECTORY}"
+    return replace(container, volumes=[*container.volumes, Volume(target=folder, host_path=folder)])
