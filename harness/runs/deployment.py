@@ -20,6 +20,7 @@ import shlex
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -51,7 +52,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
-from onethrone.harness.systems.services import WithServices
+from onethrone.harness.systems.services import WithServices, health_check
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
@@ -138,7 +139,7 @@ class Deployment:
         self._power_faults = PowerFaults(
             cluster, self._injectors, plan.nemesis.heal_after_s, self._on_power_loss, self._reboot, self._log_tails
         )
-        self._moves = Moves(cluster, self._injectors, self._servers, directory)
+        self._moves = Moves(cluster, self._injectors, self._specs, directory)
         self._seed = plan.seed
         self._stop_s, self._step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
@@ -401,11 +402,9 @@ class Deployment:
 
     def _health(self, host: str, release: Release) -> dict[str, Any]:
         """The host's health check, as the injector takes it; empty if it has none."""
-        check = release.system.server(host).startup.healthcheck
-        if check is None or not check.test:
-            return {}
-        rules = {name: getattr(check, name) for name in ("interval_s", "timeout_s", "retries", "start_period_s")}
-        return {"argv": list(check.test), **rules}
+        spec, trees = release.system.server(host), release.programs[host].trees if host in release.programs else {}
+        check = health_check(spec, trees)
+        return asdict(check) if check and check.test else {}
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Like `Intake.drain`, while the servers run.  Candidates first record the acts that they hold back."""

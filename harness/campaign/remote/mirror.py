@@ -51,7 +51,8 @@ def _runs(plan: CampaignPlan) -> Iterator[Plan]:
 
 def uploads_of(plan: CampaignPlan) -> set[Path]:
     """The files and folders that the plan's labs get from the user's disk."""
-    servers = (system_of(run).server(host) for run in _runs(plan) for host in host_names(run))
+    servers = [system_of(run).server(host) for run in _runs(plan) for host in host_names(run)]
+    servers += [service for run in _runs(plan) for service in system_of(run).profile().services]
     return {_absolute(each.upload) for server in servers for each in server.needed_programs if each.upload}
 
 
