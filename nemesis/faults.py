@@ -16,6 +16,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
     {"cpu": [hosts]}            it runs for only a share of its time
     {"disk": [hosts]}           its disk takes no writes, or is slow
     {"data": [hosts]}           it may lose what it had stored
+    {"names": {a: [b]}}         a gets no answer, a late one or a wrong one when it looks up b, which may be itself
 
 The rules:
 
@@ -60,7 +61,7 @@ WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60
 
 KINDS: dict[str, Kind] = {}
 """Every kind of `nemesis.kinds`, by its name."""
-BACKENDS: dict[str, Backend] = {}
+BACKENDS: dict[str, Backend] = {backends.RESOLVER.name: backends.RESOLVER}
 """The back ends of all kinds, by their names."""
 
 _DRAW_ORDER = (
