@@ -216,6 +216,8 @@ class RunOp(msgspec.Struct, dict=True):
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
+    assumptions: list[str] = []
+    """What the harness assumed about the system, one sentence each; for messages."""
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
     dirty_reads: bool = False

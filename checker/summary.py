@@ -332,7 +332,7 @@ def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int])
         cluster: The state after the last op.
         unknown_f: The number of ops with each `f` that the checkers do not parse.
     """
-    sentences = list(history.notes)
+    sentences = [*history.notes, *cluster.run.assumptions]
     sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:

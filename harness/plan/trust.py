@@ -46,7 +46,7 @@ _WORD = re.compile(r"\w[\w.]*", re.ASCII)
 """A setting that is plain data for a system of the catalog, whose files never use a setting as a command."""
 _NEVER_WORDS = ("version", "flags", "config")
 """A release has a rule of its own, and even one word of the others may name something for the server to load."""
-_INSTALLED = r"(?!.*\.toml)(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
+_INSTALLED = r"(?!.*\.(?:toml|ya?ml))(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
 """Systems by name and release, with numbers as settings: no file, and no MODULE:CLASS."""
 _DATA = {
     "system": _INSTALLED,

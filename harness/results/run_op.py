@@ -71,6 +71,7 @@ def run_value(
         "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
+        **({"assumptions": list(profile.assumptions)} if profile.assumptions else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),

@@ -247,6 +247,7 @@ def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningS
         read=read,
         query=query,
         getenv=getenv,
+        cwd=facts["cwd"],
         log=facts["log"],
         backlog=lambda: output(facts["backlog"], BACKLOG_MAX).decode("utf-8", "replace").splitlines(),
         attach={

@@ -69,6 +69,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
         lines.append(f"Left out: {left_out or over_limits}.")
     if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
+    lines += [f"Note: {line}." for line in system.profile().assumptions]
     lines += [f"The run cannot test {line}." for line in run_schedule.untestable(plan, system, ensemble).reasons]
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")

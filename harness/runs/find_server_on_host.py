@@ -2,8 +2,9 @@
 
     python3 - '{"unit": "zookeeper.service"}' < running_on_host.py
 
-The request names one of `unit`, `container` and `pid_file`, and may have `start` (a command) and `log` (a file).  The
-answer is an object with what was found, or `error`: one sentence.
+The request names one of `unit`, `container` and `pid_file`, and may have `start` (a command) and `log` (a file).  With
+only `log`, it finds the server in a container that a run has started.  The answer is an object with what was found, or
+`error`: one sentence.
 """
 
 from __future__ import annotations
@@ -157,10 +158,10 @@ def family(pid: int) -> list[int]:
     return facts
 
 
-def listens(pid: int) -> list[int]:
-    """The TCP ports at which the process, or one below it, listens."""
+def listens(pid: int, members: list[int]) -> list[int]:
+    """The TCP ports at which these processes listen, in the network of the process `pid`."""
     sockets = set()
-    for member in family(pid):
+    for member in members:
         try:
             for name in os.listdir(f"/proc/{member}/fd"):
                 with contextlib.suppress(OSError):  # closed meanwhile; the others still count
@@ -180,13 +181,27 @@ def listens(pid: int) -> list[int]:
     return sorted(ports)
 
 
+def contained() -> dict[str, Any]:
+    """The process that listens on the most ports, of those in our network that have another root than ours."""
+    ports = {}
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with contextlib.suppress(OSError):
+            is_here = os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net")
+            if is_here and not os.path.samefile(f"/proc/{pid}/root", "/"):
+                ports[pid] = len(listens(pid, [pid]))
+    if not any(ports.values()):
+        raise NotFound("nothing in its container listens on a TCP port")
+    pid = max(ports, key=ports.__getitem__)
+    return {"what": "its container", "pid": pid, "find": [], "start": [], "hold": None, "no_start": ""}
+
+
 def find(request: dict[str, str]) -> dict[str, Any]:
     def probe() -> dict[str, Any]:
         if request.get("unit"):
             return unit(request["unit"])
         if request.get("container"):
             return container(request["container"])
-        return pid_file(request["pid_file"], request.get("start", ""))
+        return pid_file(request["pid_file"], request.get("start", "")) if request.get("pid_file") else contained()
 
     facts = probe()
     time.sleep(STEADY_S)
@@ -196,7 +211,7 @@ def find(request: dict[str, str]) -> dict[str, Any]:
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             argv = file.read(1 << 20).decode("utf-8", "replace").split("\0")[:-1]
-        facts["program"] = os.readlink(f"/proc/{pid}/exe")
+        facts["program"], facts["cwd"] = os.readlink(f"/proc/{pid}/exe"), os.readlink(f"/proc/{pid}/cwd")
         if os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"):
             facts["no_network"] = f"{facts['what']} has a network of its own, apart from its host's"
     except OSError:
@@ -207,7 +222,7 @@ def find(request: dict[str, str]) -> dict[str, Any]:
         facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
     if not facts["log"]:
         raise NotFound("nobody said where its log is ([attach] log)")
-    return {**facts, "argv": argv, "listens": listens(pid)}
+    return {**facts, "argv": argv, "listens": listens(pid, family(pid))}
 
 
 def main(request: str) -> None:

@@ -376,6 +376,8 @@ class _Run:
         value |= {"impossible_faults": self.impossible_faults} if self.impossible_faults else {}
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
+        for line in run.assumptions:
+            self.progress.log(line)
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
         monitor = ClusterMonitor(

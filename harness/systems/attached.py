@@ -69,6 +69,7 @@ class RunningServer:
         attach: How the host's injector finds and restarts it.
         irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
         getenv: Returns the value of a variable in its environment, or "".
+        cwd: Its working directory, as it sees it.
     """
 
     host: str
@@ -83,6 +84,7 @@ class RunningServer:
     attach: Mapping[str, Any]
     irreversible: Mapping[str, str] = field(default_factory=dict)
     getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
+    cwd: str = "/"
 
     @property
     def description(self) -> str:
@@ -180,15 +182,11 @@ class AttachedSystem:
     def profile(self) -> Profile:
         """It has no clients, and lists only the ports on which the servers reach each other."""
         profile = self._system.profile()
-        claims = {claim.promise: claim for claim in profile.claims}
         reason = "a server that is attached does not report enough for it"
-        for name, promise in catalog.promises_of(AMONG_SERVERS).items():
-            if NOT_PROVIDED.intersection(promise.needs):
-                claims[name] = PromiseClaim(name, "reported", why=reason)
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         return dataclasses.replace(
             profile,
-            claims=tuple(claims.values()),
+            claims=only_reported(profile.claims, NOT_PROVIDED, reason),
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
@@ -245,6 +243,15 @@ class AttachedSystem:
     def injector_spec(self, host: str) -> dict[str, Any]:
         """What the host's injector needs to know about the server."""
         return {**self._running[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
+
+
+def only_reported(claims: Iterable[PromiseClaim], lacking: Collection[Need], why: str) -> tuple[PromiseClaim, ...]:
+    """The claims, except that no promise is judged which needs something that is lacking."""
+    by_name = {claim.promise: claim for claim in claims}
+    for name, promise in catalog.promises_of(AMONG_SERVERS).items():
+        if any(need in lacking for need in promise.needs):
+            by_name[name] = PromiseClaim(name, "reported", by_name[name].bound_s if name in by_name else 0.0, why=why)
+    return tuple(by_name.values())
 
 
 def _is_address(text: str) -> bool:

@@ -329,7 +329,8 @@ class Profile:
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
-        systems: In a mixed ensemble, the title of each host's system.
+        systems: What runs on each host, if that differs: the title of its system, or its Compose service.
+        assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
@@ -352,6 +353,7 @@ class Profile:
     complete_reports: bool = False
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
+    assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)

@@ -4,6 +4,7 @@
     nats@2.12.3                    this release, where the system has a setting `version`
     etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
     ./thing.toml                   a TOML system, which takes a release and settings in the same way
+    compose.yaml                   a Compose file
     package.module:Class           a plug-in
     zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
     n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
@@ -29,10 +30,14 @@ from onethrone.harness import UsageError
 FILE = ".toml"
 """The suffix of a TOML system."""
 
-NO_IMAGES = "Onethrone runs no Compose file or image (docs/limits.md); see docs/writing-a-system.md"
+COMPOSE_FILES = (".yaml", ".yml")
+"""The suffixes of a Compose file, which stands for a TOML system."""
+FILES = (FILE, *COMPOSE_FILES)
+
+NO_IMAGES = "To test an image, name it in a Compose file or a system file (docs/compose.md)"
 
 _EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
-_SYSTEM = re.compile(r"([^=]*?\.toml|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
+_SYSTEM = re.compile(r"([^=]*?\.(?:toml|ya?ml)|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
 _HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
 _NEXT_SETTING = re.compile(r"/(?=\w+=)")  # a value may be a path
 
@@ -61,7 +66,12 @@ class EnsembleSpec(NamedTuple):
 
 def is_file(text: str) -> bool:
     """Whether the whole text is the path of a TOML system.  A path that contains a comma or `=` must exist."""
-    return text.endswith(FILE) and (not {",", "="} & set(text) or os.path.isfile(text))
+    return text.endswith(FILES) and (not {",", "="} & set(text) or os.path.isfile(text))
+
+
+def is_compose_file(path: str | os.PathLike[str]) -> bool:
+    """Whether this is the name of a Compose file.  The file is not opened."""
+    return os.fspath(path).endswith(COMPOSE_FILES)
 
 
 def parse(text: str) -> SystemSpec:
@@ -71,7 +81,7 @@ def parse(text: str) -> SystemSpec:
     match = _SYSTEM.fullmatch(text)
     if match is None:
         raise UsageError(
-            f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. {NO_IMAGES}"
+            f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE, FILE.toml or FILE.yaml. {NO_IMAGES}"
         )
     name, version, settings = match.groups("")
     return SystemSpec(name, version, tuple(_NEXT_SETTING.split(settings)) if settings else ())

@@ -31,14 +31,16 @@ from onethrone.harness.systems import conformance
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
-from onethrone.harness.systems.notation import NO_IMAGES
+from onethrone.harness.systems.notation import FILES, NO_IMAGES, is_compose_file
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
 CATALOG = Path(__file__).with_name("catalog")
 _LEASE = "onethrone.harness.systems.lease.system"
 """Imported by name, like any plug-in, because it looks up its store here."""
-_FILE_LOADERS = ("lease", "toml_system")
+_COMPOSE = "onethrone.harness.systems.compose.system"
+"""Likewise: it looks up the system that its members are."""
+_FILE_LOADERS = ("compose", "lease", "toml_system")
 """The folders whose `system.py` builds plug-ins from files, and is none itself."""
 
 
@@ -80,20 +82,29 @@ def in_catalog(name: str) -> bool:
 
 def file_of(name: str) -> Path | None:
     """The file of a TOML system, given its path or its name in the catalog.  None for any other system."""
-    return Path(name) if name.endswith(FILE) else _catalog().get(name)
+    return Path(name) if name.endswith(FILES) else _catalog().get(name)
 
 
 def is_lease(name: str) -> bool:
     """Whether this is the path of a TOML system whose candidates compete for a lease.  Nothing is validated."""
+    return _has_key(name, "store")
+
+
+def is_compose(name: str) -> bool:
+    """Whether this is the path of a Compose file, or of a TOML system that names one.  Nothing is validated."""
+    return is_compose_file(name) or _has_key(name, "compose")
+
+
+def _has_key(name: str, key: str) -> bool:
     try:
-        return name.endswith(FILE) and "store" in toml.read(Path(name), noun="system file")
+        return name.endswith(FILE) and key in toml.read(Path(name), noun="system file")
     except UsageError:
         return False
 
 
 def absolute(name: str, folder: Path) -> str:
     """A name that works from any directory.  The path of a TOML system is resolved against `folder`."""
-    return str(folder.resolve() / name) if name.endswith(FILE) else name
+    return str(folder.resolve() / name) if name.endswith(FILES) else name
 
 
 class _WorkingDirectory:
@@ -136,8 +147,8 @@ def no_such_system(name: str) -> UsageError:
 @cache
 def load(name: str) -> type[System]:
     """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or is no system."""
-    if is_lease(name):
-        loader: Callable[[Path], type[System]] = importlib.import_module(_LEASE).load_class
+    if builder := _LEASE if is_lease(name) else _COMPOSE if is_compose(name) else "":
+        loader: Callable[[Path], type[System]] = importlib.import_module(builder).load_class
         return loader(Path(name))
     if file := file_of(name):
         from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import

@@ -69,9 +69,9 @@ class RunningSettings(EtcdSettings, frozen=True):
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
     """Implements `SupportsAttach`."""
-    members = {host: _member(server) for host, server in servers.items()}
+    members = {host: member_of(server) for host, server in servers.items()}
     _check_members(members)
-    options = {host: _options(server, members[host].command) for host, server in servers.items()}
+    options = {host: options_of(server, members[host].command) for host, server in servers.items()}
     for host, server in servers.items():
         _check_log(server, members[host].version, options[host])
     settings = RunningSettings(
@@ -86,16 +86,18 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         [host for host, member in members.items() if member.learner],
         states={host: member.raft.report() for host, member in members.items()},
         client_ports={host: member.port for host, member in members.items()},
-        peer_ports={port for host, server in servers.items() for port in _peer_ports(server, options[host])},
+        peer_ports={port for host, server in servers.items() for port in peer_ports(server, options[host])},
     )
 
 
-def _peer_ports(server: RunningServer, option: Callable[[str], str]) -> frozenset[int]:
+def peer_ports(server: RunningServer, option: Callable[[str], str]) -> frozenset[int]:
+    """The ports on which a server listens for its peers."""
     ports = re.findall(r":(\d{1,5})(?![\w:\]])", option("listen-peer-urls")) or [EtcdSettings().peer_port]
     return server.listens.intersection(map(int, ports))
 
 
-def _member(server: RunningServer) -> Member:
+def member_of(server: RunningServer) -> Member:
+    """What a server shows over plain HTTP.  Raises UsageError."""
     answer = server.find_port(VARIABLES, Variables, EtcdSettings().client_port)
     if answer is None:
         raise UsageError(
@@ -139,7 +141,7 @@ def _check_members(members: Mapping[str, Member]) -> None:
         raise UsageError("two hosts lead to the same member", where=WHERE, remedy="Name each host once.")
 
 
-def _options(server: RunningServer, command: Sequence[str]) -> Callable[[str], str]:
+def options_of(server: RunningServer, command: Sequence[str]) -> Callable[[str], str]:
     """Looks up a server's options by name.  One that is not set is empty."""
     flags = {}
     for word, following in zip(command, [*command[1:], ""], strict=True):

@@ -110,4 +110,6 @@ def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:
             "needs a pattern steps_down or no_leader, to show a leader giving up",
         ),
     }
-    return [why for need, (is_met, why) in requirements.items() if need in promise.needs and not is_met]
+    is_known = file.compose and not file.sources("leads")  # a known system has its own reader and clients
+    needs = set(promise.needs) - ({"epochs", "step-downs", "clients"} if is_known else set())
+    return [why for need, (is_met, why) in requirements.items() if need in needs and not is_met]

@@ -7,6 +7,7 @@ The rules:
 3.  All mistakes are reported together, each with its line.
 4.  `log_format = "NAME"` adds the patterns of `catalog/logs/NAME.toml`, after the file's own.
 5.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
+6.  A Compose file stands for a file whose only keys are `compose` and `name`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
+from onethrone.harness.systems.notation import is_compose_file
 from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
@@ -46,12 +48,21 @@ def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -
 
 def read_document(path: Path) -> toml.Document:
     """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
+    if is_compose_file(path):
+        return {"compose": path.name, "name": _name_of_compose_file(path)}
     renamed: dict[str, str] = {}
     document = toml.upgrade(toml.read(path, noun="system file"), SystemFile, renamed)
     if not provenance.in_run(path):
         toml.warn_of_old_keys(path, renamed)
         toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
     return document
+
+
+def _name_of_compose_file(path: Path) -> str:
+    """What is special about the file's name.  For `compose.yaml` it is that of its folder, as with Compose."""
+    own = re.sub(r"(docker[-_.]?)?compose", "", path.stem, flags=re.IGNORECASE)
+    names = (re.sub(r"[^A-Za-z0-9_-]+", "-", text).strip("-_")[:24] for text in (own, path.absolute().parent.name))
+    return next(filter(None, names), "compose")
 
 
 def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
@@ -174,7 +185,11 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
-    if "start" not in document:
+    if "compose" in document:
+        yield from _compose_problems(system, document)
+    elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
+        yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
+    elif "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     elif isinstance(document["start"], str) and not system.start.strip():
         yield Problem("", "start", "is empty; it needs the command that runs a server")
@@ -193,6 +208,17 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     yield from _data_problems(system)
+
+
+def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    if not is_compose_file(system.compose) or "\0" in system.compose:
+        yield Problem("", "compose", "needs the path of a Compose file, which ends in .yaml or .yml")
+    if "start" in document:
+        yield Problem("", "start", "has no effect beside compose, whose file says how a server starts; remove one")
+    if len(set(system.members)) < len(system.members):
+        yield Problem("", "members", "names a service twice")
+    if system.init and not system.members:
+        yield Problem("", "members", "is missing: init runs on the first of them")
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
@@ -263,7 +289,9 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     polled = bool(system.poll.by_key())
-    if "patterns" not in document and not polled:
+    if system.compose and not system.sources("follows", "no_leader", "steps_down"):
+        pass  # the reader of a known system may show who leads
+    elif "patterns" not in document and not polled:
         yield Problem("", "patterns", "is missing: the regular expressions that show who leads")
     elif isinstance(document.get("patterns", {}), dict) and not system.sources("leads"):
         yield Problem("poll" if polled else "patterns", "leads", "is missing: without it, nobody knows who leads")

@@ -175,12 +175,41 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return DesignedExit(faults=self.faults, status=self.status, line=self.line)
 
 
+class AssumedTable(msgspec.Struct, frozen=True):
+    """What a first boot of a Compose file showed (`harness.systems.compose.known`).  Onethrone writes this table."""
+
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The settings of the built-in system that match the members' own, such as their timeouts."""
+    no_bounds: str = ""
+    """Why the bounds are unknown, if they are."""
+    no_clients: str = ""
+    """Why the built-in clients cannot be used, if they cannot."""
+    ports: tuple[Port, ...] = ()
+    """The ports on which the members reach each other."""
+    client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    data_dirs: dict[str, str] = msgspec.field(default_factory=dict)
+    """Both are by member.  A folder is an absolute path in its container."""
+    group: str = ""
+    """In a system with many leaders, the group that is judged."""
+    events: Texts = ()
+    """The built-in system's events that the members' logs show."""
+    notes: Texts = ()
+    """What else you should know, such as another cluster in the file."""
+
+
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
     RENAMED: ClassVar = {"says": "patterns", "ask": "poll"}
 
     start: str = ""
+    compose: str = ""
+    """A Compose file, whose services take the place of `start` (`harness.systems.compose.system`)."""
+    members: Texts = ()
+    """Those of its services that vote, in the order of their hosts."""
+    system: str = ""
+    """The known system that they are, by the name of its log format."""
+    assumed: AssumedTable | None = None
     ready: str = ""
     """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
     init: str = ""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import Any
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
@@ -32,21 +33,22 @@ Config = dict[str, str]
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
     """Implements `SupportsAttach`."""
-    configs = {host: _config(server) for host, server in servers.items()}
+    configs = {host: config_of(server) for host, server in servers.items()}
     sids = {host: _sid(servers[host], config) for host, config in configs.items()}
     first, config = next(iter(configs.items()))
     members = dict(_member(first, key, value) for key, value in config.items() if key.startswith("server."))
     hosts = {sid: host for host, sid in sids.items()}
     _check_members(first, members, sids)
     ports = members[sids[first]]
+    client_ports = {
+        host: int(members[sid]["client"] or _number(host, configs[host], "clientPort", 2181))
+        for host, sid in sids.items()
+    }
     settings = ReleaseSettings(
-        tick_ms=_number(first, config, "tickTime", 3000),
-        init_limit=_number(first, config, "initLimit", 10),
-        sync_limit=_number(first, config, "syncLimit", 5),
-        max_notification_interval_ms=_number(first, _properties(servers[first]) | config, NOTIFICATION_KEY, 60_000),
+        **timing(servers[first], config),
         quorum_port=int(ports["quorum"]),
         election_port=int(ports["election"]),
-        client_port=int(ports["client"] or _number(first, config, "clientPort", 2181)),
+        client_port=client_ports[first],
     )
     for host, server in servers.items():
         _check_listens(server, int(members[sids[host]]["election"]))
@@ -61,13 +63,21 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         [hosts[sid] for sid, member in members.items() if member["role"].lower() == "observer"],
         groups,
         weights if groups else {},
-        {
-            host: state
-            for host, sid in sids.items()
-            if (state := _query_state(servers[host], sid, settings.client_port))
-        },
+        {host: state for host, sid in sids.items() if (state := _query_state(servers[host], sid, client_ports[host]))},
+        client_ports=client_ports,
         peer_ports={int(member[key]) for member in members.values() for key in ("quorum", "election")},
     )
+
+
+def timing(server: RunningServer, config: Config) -> dict[str, Any]:
+    """A server's timeouts, as settings.  Raises UsageError."""
+    host = server.host
+    return {
+        "tick_ms": _number(host, config, "tickTime", 3000),
+        "init_limit": _number(host, config, "initLimit", 10),
+        "sync_limit": _number(host, config, "syncLimit", 5),
+        "max_notification_interval_ms": _number(host, _properties(server) | config, NOTIFICATION_KEY, 60_000),
+    }
 
 
 def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: Mapping[str, int]) -> None:
@@ -96,7 +106,7 @@ def _check_listens(server: RunningServer, port: int) -> None:
         )
 
 
-def _config(server: RunningServer) -> Config:
+def config_of(server: RunningServer) -> Config:
     """`zoo.cfg` with its dynamic part."""
     if not any(argument.endswith(MAIN) for argument in server.argv):
         program = server.argv[0][:60]

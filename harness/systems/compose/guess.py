@@ -1,0 +1,76 @@
+"""Guesses from a Compose file alone which of its services are the members of a cluster.  No image is needed.
+
+The rules.  The first that finds at least three services decides, and of several such sets the largest wins:
+
+1.  services that name each other in their commands or variables, whatever their images;
+2.  of the services with one image, those that another of them names: a client names the servers, but not the reverse;
+3.  of the services with one image, those whose names differ only in their numbers;
+4.  all services with one image.
+
+A set-up job is never a member.  A first boot (`recognition`) replaces this guess with what the servers log.
+
+>>> from onethrone.harness.systems.containers import Container
+>>> def service(name, image, *command):
+...     return Service(name=name, container=Container(image=image, command=command))
+>>> servers = [service(name, "db:1", "--peers=red:7000,green:7000,blue:7000") for name in ("red", "green", "blue")]
+>>> members([*servers, service("shell", "db:1", "--connect=red"), service("proxy", "haproxy")])
+['blue', 'green', 'red']
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+from onethrone.harness.systems.containers import Service
+
+MEMBERS_MIN = 3
+"""Two members tolerate no failure."""
+
+
+def members(services: Collection[Service]) -> list[str]:
+    """The names of the likely members, in order.  Empty if no three services look like a cluster."""
+    for sets in _candidates([one for one in services if one.name not in jobs(services)]):
+        largest = max(sets, key=len, default=[])
+        if len(largest) >= MEMBERS_MIN:
+            return in_order(one.name for one in largest)
+    return []
+
+
+def jobs(services: Iterable[Service]) -> set[str]:
+    """The services for whose end another one waits."""
+    conditions = (condition for one in services for condition in one.depends_on.items())
+    return {name for name, condition in conditions if condition == "service_completed_successfully"}
+
+
+def in_order(names: Iterable[str]) -> list[str]:
+    """Sorted as people count, so that db2 comes before db10."""
+    return sorted(names, key=lambda name: re.sub(r"\d+", lambda number: number[0].zfill(20), name))
+
+
+def _candidates(services: Collection[Service]) -> Iterator[list[list[Service]]]:
+    """For each rule, the sets that it finds."""
+    named = {one.name: _named_by(one, services) for one in services}
+    yield [
+        [one, *(other for other in services if other.name in named[one.name] and one.name in named[other.name])]
+        for one in services
+    ]
+    alike = _grouped(services, lambda one: re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image))
+    yield [[one for one in group if any(one.name in named[other.name] for other in group)] for group in alike]
+    yield [numbered for group in alike for numbered in _grouped(group, lambda one: re.sub(r"\d+", "", one.name))]
+    yield alike
+
+
+def _named_by(one: Service, services: Iterable[Service]) -> set[str]:
+    container = one.container
+    text = " ".join([*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()])
+    words = {*re.findall(r"[\w.-]+", text), *re.findall(r"[\w-]+", text)}
+    return {other.name for other in services if other is not one and words & {other.name, *other.aliases}}
+
+
+def _grouped(services: Iterable[Service], key: Callable[[Service], str]) -> list[list[Service]]:
+    groups: defaultdict[str, list[Service]] = defaultdict(list)
+    for one in services:
+        groups[key(one)].append(one)
+    return list(groups.values())

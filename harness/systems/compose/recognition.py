@@ -1,0 +1,164 @@
+"""Finds out from the logs of a first boot which services elect a leader, and which system they are.
+
+The model.  Each service's log goes to every format that `onethrone import` knows.  A service *votes* in the format that
+recognizes most of its lines, if that format's reader finds a role in them.  The voters of one format and one cluster
+are a *tier*.  The names of services and images play no part.
+
+The rules:
+
+1.  Observers, agents and clients are no voters, even if they have the same image.
+2.  Of several tiers, the one with the most that can be judged wins: bounds, then epochs, then size.
+3.  Two leaders in one tier may be two clusters whose logs give no id.  Only the user knows, so we ask.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from onethrone.harness.systems.compose import guess, known
+from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.log_formats import LogFormat, MessageReader, Record, ServerNames
+from onethrone.harness.systems.reports import HostTime, Role, StateReport
+from onethrone.nemesis.formatting import join_names
+
+LINES_MAX = 20_000
+"""Maximum number of a service's first lines that are read."""
+
+
+@dataclass
+class _Reading:
+    """What one format makes of a log."""
+
+    format: LogFormat
+    reader: MessageReader
+    roles: dict[str | None, Role] = field(default_factory=dict)
+    """The latest one in each group."""
+    cluster: str = ""
+    may_vote: bool = False
+
+    def read(self, record: Record) -> None:
+        self.may_vote = self.may_vote or bool(re.search(known.VOTER_LINES.get(self.format.name, ""), record.line))
+        for report in self.reader.read(record, HostTime()):
+            if isinstance(report, StateReport):
+                self.roles[report.group] = report.role
+            elif isinstance(report, ServerNames) and report.is_self:
+                self.cluster = report.cluster or self.cluster
+
+
+class ServiceLog:
+    """The beginning of one service's log, and what the formats make of it."""
+
+    def __init__(self, name: str, formats: Sequence[LogFormat]) -> None:
+        self.name = name
+        self.lines: list[str] = []
+        self._formats = formats
+        self._readings: dict[str, _Reading] = {}
+        self._recognized: Counter[str] = Counter()
+
+    def feed(self, line: str) -> None:
+        """Read the next line."""
+        if len(self.lines) >= LINES_MAX:
+            return
+        record = parse_record(line)
+        for each in self._formats:
+            if each.recognizes(record):
+                self._recognized[each.name] += 1
+                if each.name not in self._readings:
+                    reading = self._readings[each.name] = _Reading(each, each.reader(self.name))
+                    for earlier in self.lines:
+                        reading.read(parse_record(earlier))
+        self.lines.append(line)
+        for reading in self._readings.values():
+            reading.read(record)
+
+    @property
+    def _reading(self) -> _Reading | None:
+        return next((self._readings[name] for name, _ in self._recognized.most_common(1)), None)
+
+    @property
+    def format(self) -> LogFormat | None:
+        """The format that recognizes most of its lines."""
+        return self._reading and self._reading.format
+
+    @property
+    def cluster(self) -> str:
+        """The id of its cluster, if it has logged one."""
+        return self._reading.cluster if self._reading else ""
+
+    @property
+    def group(self) -> str | None:
+        """The group that all servers are in, or else the first."""
+        roles = self._reading.roles if self._reading else {}
+        return known.WHOLE_CLUSTER.get(self.format.name if self.format else "") or next(iter(roles), None)
+
+    @property
+    def role(self) -> Role | None:
+        """Its latest role in that group.  None if it has logged none, or if it is no server of its system."""
+        reading = self._reading
+        return reading.roles.get(self.group) if reading and reading.may_vote else None
+
+
+@dataclass(frozen=True)
+class Tier:
+    """The servers of one cluster.  `voters` and `observers` are the logs of its services."""
+
+    format: LogFormat
+    voters: Sequence[ServiceLog]
+    observers: Sequence[ServiceLog] = ()
+
+    @property
+    def members(self) -> list[str]:
+        """The names of the voters."""
+        return [log.name for log in self.voters]
+
+    @property
+    def leaders(self) -> list[str]:
+        """Those that lead now."""
+        return [log.name for log in self.voters if log.role == "LEADING"]
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether it has elected, as far as it ever does without a fault."""
+        has_elected = len(self.leaders) == 1 and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
+        return has_elected or not self.format.standing_leader
+
+    def __str__(self) -> str:
+        return f"{self.format.title} on {join_names(self.members)}"
+
+
+def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
+    """The tiers in these logs, first the one to test (rule 2)."""
+    by_format: defaultdict[str, list[ServiceLog]] = defaultdict(list)
+    for log in (logs[name] for name in guess.in_order(logs)):
+        if log.format and log.role:
+            by_format[log.format.name].append(log)
+    found = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
+    return sorted((tier for tier in found if tier.voters), key=_worth, reverse=True)
+
+
+def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog] = ()) -> Tier | None:
+    """The tier of members that the user has named, even if they elected nobody.  None unless they have one format."""
+    first = members[0].format
+    if first is None or any(log.format is not first for log in members):
+        return None
+    return Tier(first, members, [log for log in others if log.format is first and log.role == "OBSERVING"])
+
+
+def _clusters(logs: Sequence[ServiceLog]) -> Collection[Sequence[ServiceLog]]:
+    """A server may log the id of its cluster late, or never.  So ids divide the servers only if they differ."""
+    ids = dict.fromkeys(log.cluster for log in logs if log.cluster)
+    return [[log for log in logs if log.cluster == one] for one in ids] if len(ids) > 1 else [logs]
+
+
+def _tier(logs: Sequence[ServiceLog]) -> Tier:
+    assert logs[0].format is not None
+    observers = [log for log in logs if log.role == "OBSERVING"]
+    return Tier(logs[0].format, [log for log in logs if log not in observers], observers)
+
+
+def _worth(tier: Tier) -> tuple[bool, bool, bool, int]:
+    size = len(tier.voters)
+    return size >= guess.MEMBERS_MIN, tier.format.name in known.INSPECTORS, tier.format.has_epochs, size
