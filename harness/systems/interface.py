@@ -37,6 +37,7 @@ from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
@@ -68,7 +69,8 @@ class Node:
     Attributes:
         host: The name of its host, such as `n1`.  A host runs one server, so this also names the server.
         sid: Its server id in the history, counting from 1.
-        address: The address at which its peers reach it.  Empty before hosts exist.
+        address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
+            host puts the new one in its place in the server's own command and files.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
         name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
@@ -113,6 +115,7 @@ class Ensemble:
         found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
         is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
             `Node.address`, too.
+        owners: For each address that a `new-address` fault has given out so far, its host.  See `host_at`.
     """
 
     nodes: Mapping[str, Node]
@@ -122,6 +125,19 @@ class Ensemble:
     bug: str = ""
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
     is_store: bool = False
+    owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+
+    def host_at(self, address: str) -> str | None:
+        """Find the host of an address in a log.  Call it for each line, since hosts may move.
+
+        Args:
+            address: An IP address.
+
+        Returns:
+            The host that has it now, or else had it last.  None if it is not one of this ensemble's.
+        """
+        host = self.owners.get(address) or next((n.host for n in self.nodes.values() if n.address == address), None)
+        return host if host in self.nodes else None
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Translate host names to server ids.
@@ -573,6 +589,7 @@ class ServerSpec:
             `("prlimit", "--nofile=256", "--")`.  The server starts through them.
         logs: The files to copy into the run's folder when the run finishes.
         data_dir: The directory in which it stores everything.  Faults of disks and data need this.
+        generated_files: Configuration files that its command creates, and that may have `Node.address`.
         own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
         hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
@@ -603,7 +620,12 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.
+        container: The container in which the server runs, if it does.  Its image, its volumes' sources and crun join
+            `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
+            replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
+            supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
+            commands run on the host, too, and reach into the container with `containers.exec_command`.  With
+            `data_dir="container/data"`, faults hit its volumes and its writable layer.
         aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
         startup: What it waits for, and what restarts it.
     """
@@ -616,6 +638,7 @@ class ServerSpec:
     wrappers: Sequence[Sequence[str]] = ()
     logs: Sequence[str] = ()
     data_dir: str = ""
+    generated_files: Sequence[str] = ()
     own_logs: Sequence[str] = ()
     hostname: str = ""
     client_port: int = 0
@@ -641,11 +664,18 @@ class ServerSpec:
     def argv(self) -> list[str]:
         """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
-        return [*self.command.argv, *wrappers] if self.command.takes_wrappers else [*wrappers, *self.command.argv]
+        if self.command.takes_wrappers:
+            return [*self.command.argv, *wrappers]
+        launcher = container_on_host.launcher(self.command.cwd, "run") if self.container else []
+        return [*wrappers, *launcher, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        if container := self.container:
+            own = [Program(container.name, image=container.image), Program("crun", debian="crun")]
+            own += [Program(name, upload=source) for name, source in container.uploads().items()]
+            return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:
             return self.programs
         name = self.command.argv[0] if self.command.argv else "sh"
@@ -661,7 +691,8 @@ class ServerSpec:
         Raises:
             UsageError: A file is not available, such as the program of a release.
         """
-        return {path: content() if callable(content) else content for path, content in self.files.items()}
+        files = {**self.files, **(self.container.files(self.command.env) if self.container else {})}
+        return {path: content() if callable(content) else content for path, content in files.items()}
 
 
 # ---- the system ------------------------------------------------------------------------------------------------------
