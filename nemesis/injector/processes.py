@@ -95,13 +95,10 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
-<<<<<<< HEAD
-        self.health = Health(definition, notify) if definition.get("health") else None
-        self._container = Container(definition.get("container"))
-=======
         self.restarts_until = 0.0
         """Until when it is started again after any exit of its own, on that clock."""
->>>>>>> names
+        self.health = Health(definition, notify) if definition.get("health") else None
+        self._container = Container(definition.get("container"))
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
         if mode and definition.get("container"):  # the container sees the file's whole folder
             path = os.path.join(definition["container"], "clock", "skew")
@@ -275,11 +272,8 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-<<<<<<< HEAD
-        if (always_restarts and not requested) or details.keys() & {"permitted_by", "restarts"}:
-=======
-        if (not requested and (always_restarts or time.monotonic() < self.restarts_until)) or "permitted_by" in details:
->>>>>>> names
+        comes_back = always_restarts or time.monotonic() < self.restarts_until
+        if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
 
     def _policy_restarts(self, code: int) -> bool:
@@ -305,12 +299,8 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
-<<<<<<< HEAD
-        return self.definition.get("restart_s") is not None or any(map(self.definition.get, ("exits", "restart")))
-=======
-        by_design = self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
+        by_design = any(map(self.definition.get, ("restart_s", "exits", "restart")))
         return by_design or time.monotonic() < self.restarts_until
->>>>>>> names
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""
