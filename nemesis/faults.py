@@ -51,7 +51,18 @@ import msgspec
 from onethrone.nemesis import grudges, kinds, targets
 from onethrone.nemesis.kinds import backends
 from onethrone.nemesis.kinds.backends import Backend
-from onethrone.nemesis.kinds.interface import CONVERGED, Change, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import (
+    CONVERGED,
+    Change,
+    Draw,
+    Effects,
+    Fault,
+    FaultError,
+    Kind,
+    Param,
+    Request,
+    When,
+)
 from onethrone.nemesis.targets import ClusterView
 
 _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
@@ -231,8 +242,10 @@ class ResolvedFault(msgspec.Struct, frozen=True):
             value["targets"], value["reason"] = list(self.targets), self.reason
         if fault.shape:
             value["shape"] = fault.shape
-        if self.grudge and not self.kind.target_param:  # readers take a grudge for links that are cut
+        if self.grudge and not any("names" in effect for effect in self.effects):  # readers take it for cut links
             value["grudge"] = self.grudge
+        if self.kind.moves:
+            value["moved"] = list(self.hosts)
         value |= fault.params
         value |= self.kind.history_fields(fault.params)
         if (size := self.kind.size(fault.params)) is not None and step == "start":
@@ -379,7 +392,8 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
             if hosts and not others:
                 return ResolvedFault(fault, (), (), f"{name} = {fault.params[name]}")
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
-        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, stores, view.candidates))
+        hosts, grudge = KINDS[fault.kind].aim(fault.params, hosts, view, rng)
+        return ResolvedFault(fault, hosts, hosts, reason, grudge)
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1

@@ -48,6 +48,8 @@ from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.data import COPY_AT
+from onethrone.nemesis.kinds.interface import ENDLESS_S
+from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
@@ -61,7 +63,7 @@ BYTES_MAX = 16 << 20
 SERVERS_MIN, SERVERS_MAX = 3, 99
 CANDIDATES_MIN = 2
 """Candidates for a lease need no quorum, so two hosts will do."""
-DURATION_MAX_S = 7 * 86_400.0
+DURATION_MAX_S = ENDLESS_S
 """Maximum of a schedule's `duration_s` and of a plan's `limit_s`."""
 
 
@@ -358,7 +360,8 @@ def _scaled(fault: Fault, scale: float) -> Fault:
         within_s = max(least_s, min(most_s, when.within_s * scale))
         when = msgspec.structs.replace(when, within_s=within_s, after_ms=when.after_ms * min(1.0, scale))
     for_s = fault.for_s and round(fault.for_s * scale, 9)
-    params = fault.params | {name: round(value * scale, 9) for name, value in fault.params.items() if name == COPY_AT}
+    times_s = {name: fault.params[name] for name in (COPY_AT, LATE_S) if name in fault.params}
+    params = fault.params | {name: min(round(value * scale, 9), ENDLESS_S) for name, value in times_s.items()}
     return msgspec.structs.replace(fault, at_s=round(fault.at_s * scale, 9), for_s=for_s, when=when, params=params)
 
 

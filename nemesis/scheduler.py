@@ -363,7 +363,7 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
-        self_started &= KINDS[fault.kind].starts_on_host
+        self_started &= not KINDS[fault.kind].moves
         arm = self._armed[fault.id] = Arm(
             fault,
             {

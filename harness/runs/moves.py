@@ -19,24 +19,17 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import cached_property
 
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.systems.interface import ServerSpec, System
+from onethrone.harness.systems.interface import ServerSpec
 from onethrone.nemesis.injector.addresses import address_pattern
 from onethrone.nemesis.kinds.interface import Request
 from onethrone.nemesis.kinds.new_address import MOVE, SWAP
-
-
-def why_not(system: System, host: str) -> str:
-    """Why the others would not find this host at another address; empty if they would."""
-    profile, server = system.profile(), system.server(host)
-    if server.hostname or server.aliases or host in profile.candidates:
-        return ""
-    return f"the servers of {profile.name} know each other by address, not by name"
 
 
 class Moves:
@@ -70,14 +63,13 @@ class Moves:
     def _start(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         moving = {host: request for host, request in requests.items() if request["do"] == MOVE}
         request, before = next(iter(moving.values())), self._book.current(self._homes)
-        if error := self._obstacle(moving, request["address"] == SWAP):
+        if error := self._obstacle(moving):
             return {host: Answer(False, error=error, host=host) for host in requests}
         self._faults.add(request["fault"])
         answers = self._injectors.send_all(moving, deadline_s)
         if request["stale"] and not _errors(answers):
-            stale = Request(do="dns", fault=request["fault"], answer="stale", hosts=list(moving))
-            stale["addresses"] = {host: before[host] for host in moving}
-            answers = _combined(answers, self._injectors.send_all(dict.fromkeys(requests, stale), deadline_s))
+            stale = {host: own.get("stale", own) for host, own in requests.items()}
+            answers = _combined(answers, self._injectors.send_all(stale, deadline_s))
         if _errors(answers):
             return answers
         new = (self._book.rotate if request["address"] == SWAP else self._book.fresh)(list(moving), self._homes)
@@ -85,28 +77,31 @@ class Moves:
         confirmed = self._publish(deadline_s)
         if error := _errors(confirmed):
             return {host: Answer(False, error=error, unknown=True, host=host) for host in requests}
-        for host in new:
-            verified = {"from": before[host], "to": confirmed[host].verified["address"]}
-            answers[host] = replace(answers[host], verified=answers[host].verified | verified)
+        for host, answer in answers.items():
+            answer.verified.pop("owners", None)  # those from before the move
+            if host in new:
+                answer.verified.update({"from": before[host], "to": confirmed[host].verified["address"]})
         return answers
 
-    def _obstacle(self, moving: Mapping[str, Request], swaps: bool) -> str:
+    def _obstacle(self, moving: Iterable[str]) -> str:
         """Why these hosts cannot move now; empty if they can."""
-        if swaps and len(moving) < 2:
-            return "there is no other host to swap addresses with"
         if offline := [host for host, injector in self._injectors.items() if injector.offline or injector.lost]:
             return f"{offline[0]} is frozen or lost, so its rules could not follow the move"
         for host in moving:
-            if other := next((other for other in self._homes if other != host and self._has(other, host)), None):
-                return f"the command or the files of {other} have the address of {host}, not its name"
+            if users := [other for other in self._homes if other != host and self._homes[host] in self._named[other]]:
+                return f"the command or the files of {users[0]} have the address of {host}, not its name"
+            if re.search(address_pattern([self._homes[host]]), self._servers[host].identity):
+                return f"the id of {host} has its address"
         return ""
 
-    def _has(self, host: str, peer: str) -> bool:
-        """Whether the server of a host is configured with the address of a peer."""
-        server, pattern = self._servers[host], address_pattern([self._homes[peer]])
-        words = " ".join([*server.argv, *server.command.env.values()]).encode()
-        texts = [words, *(content for content in server.read_files().values() if b"\0" not in content)]
-        return any(re.search(pattern.encode(), text) for text in texts)
+    @cached_property
+    def _named(self) -> dict[str, set[str]]:
+        """By host, the addresses that its server is configured with."""
+        pattern, named = re.compile(address_pattern(self._homes.values())), {}
+        for host, server in self._servers.items():
+            files = [content.decode("latin-1") for content in server.read_files().values() if b"\0" not in content]
+            named[host] = set(pattern.findall(" ".join([*server.argv, *server.command.env.values(), *files])))
+        return named
 
     def _publish(self, deadline_s: float) -> dict[str, Answer]:
         """Send the book to the hosts that have not confirmed it, and return their answers."""

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any
 
+from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.simulator.clock import MS, NORMAL_RATE, SECOND
 from onethrone.harness.simulator.network import WrongName
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -31,7 +32,7 @@ from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
 from onethrone.nemesis.injector.resolver import name_of
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.cpu_throttle import period_ms
-from onethrone.nemesis.kinds.dns import STALE, stale_addresses
+from onethrone.nemesis.kinds.dns import STALE, SWAP, stale_addresses
 from onethrone.nemesis.kinds.interface import Params
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
@@ -77,6 +78,10 @@ class FaultModel:
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         """End the fault on the host, and call `done` with the evidence once it is undone."""
+        raise NotImplementedError
+
+    def change(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        """The same for the step in between, if the kind has one (`Kind.change`)."""
         raise NotImplementedError
 
 
@@ -456,6 +461,44 @@ class WrongNames(FaultModel):
         for other in resolved.grudge[host.name]:
             self.world.network.wrong_names[host.name, other].remove(wrong)
         done({"lookups": wrong.met})
+
+
+class NewAddress(Kill):
+    """A kill, after which dials of the host time out until its name follows.  Addresses are only in the evidence."""
+
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
+        self._book = AddressBook()
+        self._homes = {name: address for address, name in self.world.at_address.items()}
+        self._moves: dict[str, dict[str, Evidence]] = {}
+        """By fault and host."""
+        self._wrong: dict[tuple[str, str], WrongName] = {}
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        fault, before = resolved.fault, self._book.current(self._homes)
+        if fault.id not in self._moves:
+            move = self._book.rotate if fault.params.get("address") == SWAP else self._book.fresh
+            new = move(resolved.hosts, self._homes)
+            self._moves[fault.id] = {name: {"from": before[name], "to": new[name]} for name in new}
+        evidence = self._moves[fault.id][host.name]
+        wrong = self._wrong[fault.id, host.name] = WrongName(STALE, 0)
+        for asker in resolved.grudge:
+            self.world.network.wrong_names.setdefault((asker, host.name), []).append(wrong)
+            evidence["names"] = {name_of(name): name for name in resolved.hosts}
+        super().inject(resolved, host, lambda killed: done(killed | evidence))
+
+    def change(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        super().undo(resolved, host, done)
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        wrong = self._wrong.pop((resolved.fault.id, host.name))
+        for asker in resolved.grudge:
+            self.world.network.wrong_names[asker, host.name].remove(wrong)
+        met = {"lookups": wrong.met} if resolved.grudge else {}
+        if resolved.fault.id in host.down:
+            super().undo(resolved, host, lambda started: done(started | met))
+        else:
+            done(met)
 
 
 class HeldLinks(LinkFault):

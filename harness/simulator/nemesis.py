@@ -35,7 +35,17 @@ from onethrone.harness.systems.interface import EventLines
 from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, ResolvedFault, When
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
+from onethrone.nemesis.scheduler import (
+    CHANGE,
+    Arm,
+    ChangeAfter,
+    Commands,
+    Dispatch,
+    HostAnswer,
+    NemesisScheduler,
+    RecordOp,
+    StopAfter,
+)
 from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import START, WAIT, ScheduleCursor, TimelineEntry
 
@@ -164,8 +174,13 @@ class SimulatedNemesis:
                 self._arm(action)
             elif isinstance(action, StopAfter):
                 self._world.at(self._world.now + round(action.for_s * SECOND), self._stop_triggered, action.resolved)
+            elif isinstance(action, ChangeAfter):
+                self._world.at(self._world.now + round(action.after_s * SECOND), self._change, action.resolved)
             else:
                 raise AssertionError("a simulated host never fails to stop a fault")
+
+    def _change(self, resolved: ResolvedFault) -> None:
+        self._apply(self._scheduler.on_change_due(resolved.fault.id))
 
     def _stop_triggered(self, resolved: ResolvedFault) -> None:
         self._apply(self._scheduler.on_timer(resolved.fault.id))
@@ -229,6 +244,8 @@ class SimulatedNemesis:
         done = partial(self._done, pending, host.name, self._world.now)
         if pending.send.step == START:
             model.inject(pending.send.resolved, host, done)
+        elif pending.send.step == CHANGE:
+            model.change(pending.send.resolved, host, done)
         else:
             model.undo(pending.send.resolved, host, done)
 

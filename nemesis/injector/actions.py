@@ -300,6 +300,8 @@ class DnsAction(Action):
         self.host.update_watchdog()
         for server in self.host.servers.values() if request.get("own") else ():
             server.restarts_until = math.inf
+        if isinstance(homes := request.get("addresses"), dict):
+            request = {**request, "addresses": {host: self.host.rules.address_of(str(homes[host])) for host in homes}}
         return (yield from names.begin(fault_id, request))
 
     def undo(self, fault_id: str, retry: bool) -> Operation:

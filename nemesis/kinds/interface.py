@@ -36,6 +36,7 @@ import msgspec
 
 from onethrone.nemesis.formatting import describe_links, describe_packets, join_names
 from onethrone.nemesis.kinds.backends import NFT, Backend
+from onethrone.nemesis.targets import ClusterView
 
 Params = dict[str, Any]
 Request = dict[str, Any]
@@ -46,6 +47,9 @@ POWER_COMMAND = "power-command"
 
 CONVERGED = "converged"
 """The condition that a fault or a recovery phase can wait for."""
+
+ENDLESS_S = 7 * 86_400.0
+"""The `for_s` of a fault that lasts until a test stops it.  No schedule is longer."""
 
 Effects = list[dict[str, Any]]
 
@@ -256,8 +260,8 @@ class Kind:
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
 
-    starts_on_host: ClassVar[bool] = True
-    """Whether a host that sees the event of a trigger can start it alone.  Otherwise the controller starts it then."""
+    moves: ClassVar[bool] = False
+    """Whether its hosts get other addresses.  That takes all hosts, so none can start it alone at a trigger."""
 
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
@@ -415,6 +419,21 @@ class Kind:
             One request for each host that has to act, by its name.
         """
         raise NotImplementedError
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """The hosts that a kind without a shape hits, and its grudge.  By default, its targets and `grudge`.
+
+        Args:
+            params: The fault's parameters.
+            hosts: The hosts that its targets mean now.
+            view: What is known of the ensemble.
+            rng: The source of the fault's choices.
+        """
+        return hosts, self.grudge(
+            hosts, [host for host in view.servers if host not in view.candidates], view.candidates
+        )
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         """The links that a kind without a shape cuts as well.

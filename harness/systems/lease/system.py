@@ -102,7 +102,9 @@ class LeaseSystem:
                 f"candidates, but has {plural(len(nodes), 'host')} in all",
                 remedy=Message("Give more hosts, as in ", Option("hosts"), f" lab:{count + CANDIDATES}."),
             )
-        of_store = Ensemble({node.host: node for node in nodes[:count]}, found_names=ensemble.found_names)
+        of_store = Ensemble(
+            {node.host: node for node in nodes[:count]}, found_names=ensemble.found_names, owners=ensemble.owners
+        )
         self.store = stores.create(file.store, of_store)
         self._nodes = {node.host: node for node in nodes[count:]}
         self._lease_s = file.lease.duration_s or self.store.default_lease_s
@@ -204,10 +206,11 @@ class LeaseSystem:
 
     def _spec(self, host: str, index: int) -> CandidateSpec:
         file, node, values = self.file, self._nodes[host], self._values(host)
+        others = [other for other in self._nodes.values() if other is not node]
         environment = {
             "ONETHRONE_NAME": host,
             "ONETHRONE_LEASE_S": f"{self._lease_s:g}",
-            "ONETHRONE_PEERS": ",".join(other.address for other in self._nodes.values() if other is not node),
+            "ONETHRONE_PEERS": ",".join((other.name if self.store.nodes else "") or other.address for other in others),
         }
         return CandidateSpec(
             start=fill(file.start, values),

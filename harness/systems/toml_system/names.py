@@ -21,7 +21,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Node
+from onethrone.harness.systems.interface import Ensemble, Node
 
 FOUND_MAX = 32
 """Maximum number of reported names that are kept for one server: the latest ones."""
@@ -40,6 +40,7 @@ class ServerNames:
         nodes: The servers, by host.
         configured: The id of each host's server, and then its aliases.
         found: Where to keep the names that servers report, by host.  The releases of a mixed ensemble share it.
+        owners: As in `Ensemble`.
 
     Raises:
         UsageError: One server's alias is another's id or alias.
@@ -50,8 +51,10 @@ class ServerNames:
         nodes: Mapping[str, Node],
         configured: Mapping[str, Sequence[str]],
         found: dict[str, Sequence[str]] | None = None,
+        owners: Mapping[str, str] | None = None,
     ) -> None:
         self._nodes = nodes
+        self._host_at = Ensemble(nodes, owners={} if owners is None else owners).host_at
         self._configured = configured
         self._found = {} if found is None else found
         for host, (_, *aliases) in configured.items():
@@ -92,12 +95,13 @@ class ServerNames:
 
     def _tests(self, name: str) -> Iterator[Callable[[str], bool]]:
         """For each step of the lookup, whether it finds a host."""
-        configured, found, nodes = self._configured, self._found, self._nodes
+        configured, found = self._configured, self._found
         yield lambda host: name in configured[host]
         yield lambda host: name in found.get(host, ())
         yield lambda host: any(_abbreviates(name, known) for known in (*configured[host], *found.get(host, ())))
         words = {name, *_WORD.findall(name)}
-        yield lambda host: nodes[host].address in words or any(f"{word}.".startswith(f"{host}.") for word in words)
+        addressed = set(map(self._host_at, words))
+        yield lambda host: host in addressed or any(f"{word}.".startswith(f"{host}.") for word in words)
 
 
 def _abbreviates(one: str, other: str) -> bool:

@@ -141,7 +141,7 @@ class TomlSystem:
             host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
             for host in self._nodes
         }
-        self.names = ServerNames(self._nodes, configured, ensemble.found_names)
+        self.names = ServerNames(self._nodes, configured, ensemble.found_names, ensemble.owners)
 
     @property
     def polls(self) -> bool:
