@@ -275,8 +275,8 @@ class NetAction(Action):
 class DnsAction(Action):
     """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.resolver`).
 
-    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  `own` says that this host is one of
-    them.  Its server may then exit, because it cannot bind its name, and is restarted as a supervisor would do.
+    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  If this host is one of the
+    hosts, its server may exit because it cannot bind its name.  It is then restarted, as a supervisor would do.
 
     The request `names` starts no fault.  It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps
     the records that it does not mention.
@@ -295,10 +295,10 @@ class DnsAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, names = request["fault"], self.host.names
         names.claim()
-        self.held[fault_id] = request
+        self.held[fault_id] = is_own = names.includes_this_host(request)
         self.host.undo_commands.setdefault(fault_id, []).append(["rm", "-f", *names.files_of(fault_id)])
         self.host.update_watchdog()
-        for server in self.host.servers.values() if request.get("own") else ():
+        for server in self.host.servers.values() if is_own else ():
             server.restarts_until = math.inf
         return (yield from names.begin(fault_id, request))
 
@@ -306,7 +306,7 @@ class DnsAction(Action):
         if fault_id not in self.held:
             return {}
         verified = yield from self.host.names.undo(fault_id)
-        if self.held.pop(fault_id, {}).get("own") and not any(other.get("own") for other in self.held.values()):
+        if self.held.pop(fault_id, False) and not any(self.held.values()):
             for server in self.host.servers.values():
                 server.restarts_until = time.monotonic() + NAME_CACHE_S
                 server.restart_at = server.restart_at and time.monotonic()

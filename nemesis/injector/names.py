@@ -66,6 +66,11 @@ class Names:
         resolver.write(self.files[0], self._records)
         return {"answers": (yield from self._verify(addresses))}
 
+    def includes_this_host(self, request: dict[str, Any]) -> bool:
+        """Whether a fault makes this host's own name wrong.  Raises Refused."""
+        addresses = self._records["addresses"]
+        return any(_is_local(addresses[host]) for host in _hosts(request.get("hosts"), addresses))
+
     def begin(self, fault_id: str, request: dict[str, Any]) -> Operation:
         """Put a fault in force."""
         answer, delay_s = request.get("answer"), request.get("delay_s")
@@ -148,6 +153,13 @@ def _receive(sock: socket.socket, until: float) -> Generator[float, None, tuple[
 def _describe(result: tuple[int, list[str]] | None) -> str:
     """An answer as text.  Even the longest name leaves room for 15 addresses."""
     return SILENCE if result is None else _CODES.get(result[0]) or " ".join(result[1][:15])
+
+
+def _is_local(address: str) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
+        sock.bind((address, 0))
+        return True
+    return False
 
 
 def _remove(paths: Iterable[str]) -> None:

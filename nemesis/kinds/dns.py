@@ -31,6 +31,8 @@ from onethrone.nemesis.kinds.interface import (
 )
 
 SLOW, STALE, SWAP = "slow", "stale", "swap"
+NAMED_MAX = 3
+"""Maximum number of names in a sentence."""
 _OUTCOMES = {
     "nxdomain": 'get "no such name"',
     "servfail": "get a server failure",
@@ -65,6 +67,7 @@ class Dns(OnServers):
     style = "poor"
     request = {"do": "dns"}
     simulation = "WrongNames"
+    starts_on_host = False
     not_attached = "its resolver is not ours"
 
     def check_params(self, fault: Fault) -> None:
@@ -103,7 +106,7 @@ class Dns(OnServers):
         request = {**self.request, "fault": fault.id, "hosts": named, **self.history_fields(fault.params)["lookups"]}
         if fault.params["answer"] == STALE and named:
             request["addresses"] = stale_addresses(fault.params, named, addresses)
-        return {host: {**request, "own": host in named} for host in hosts}
+        return dict.fromkeys(hosts, request)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         answer = variant or rng.choice(tuple(_OUTCOMES))
@@ -112,18 +115,18 @@ class Dns(OnServers):
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         if not begins:
             return f"names are right again on {join_names(hosts)}"
-        names = (value.get("lookups") or {}).get("names") or {}
-        which = join_names(list(names)) if 0 < len(names) <= 3 else f"{len(names)} names" if names else "names"
-        outcome = f"take {value['delay_s']:g} s" if "delay_s" in value else _OUTCOMES.get(value.get("answer", ""))
-        return f"lookups of {which} on {join_names(hosts)} {outcome or 'fail'}"
-
-    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        owners = {host: f"{owner}'s" if owner else "nobody's" for host, owner in evidence["owners"].items()}
-        return ", ".join(f"{host} at {evidence['addresses'][host]}, which is {whose}" for host, whose in owners.items())
+        lookups = value.get("lookups") or {}
+        names, owners = list(lookups.get("names", ())), [own for own in lookups.get("owners", {}).values() if own]
+        outcome = _OUTCOMES.get(lookups.get("answer", ""), "fail")
+        if lookups.get("delay_s"):
+            outcome = f"take {lookups['delay_s']:g} s"
+        elif 0 < len(owners) <= NAMED_MAX:
+            outcome = f"lead to {join_names(owners)}"
+        which = join_names(names) if 0 < len(names) <= NAMED_MAX else f"{len(names)} names" if names else "names"
+        return f"lookups of {which} on {join_names(hosts)} {outcome}"
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
-        met = evidence["lookups"]
-        return f"it met {count(met, 'lookup')}" if met else "no lookup came, so the fault tested nothing"
+        return f"it met {count(evidence['lookups'], 'lookup') if evidence['lookups'] else 'no lookup'}"
 
 
 def stale_addresses(params: Params, named: Sequence[str], addresses: Mapping[str, Sequence[str]]) -> dict[str, str]:
