@@ -25,6 +25,15 @@ DEADLINE_S = 300.0
 PART_BYTES = 4 << 20
 """Bytes of an upload that are in memory at a time."""
 
+_TRY_CONTAINER = """
+exec 2>&1
+at=$1; while ! test -d "$at"; do at=$(dirname -- "$at"); done
+at=$(mktemp -d -p "$at" .onethrone-XXXXXX) && cd "$at" && mkdir lower upper work root || exit 0
+unshare --mount --uts --ipc --pid --fork --mount-proc \\
+    mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,userxattr overlay root 2>&1 | head -n 1
+rm -rf "$at"
+"""
+
 Answer = TypeVar("Answer")
 
 
@@ -72,6 +81,10 @@ class ProgramStore:
     def check(self, user: str, prefixes: Mapping[str, Sequence[str]], names: Mapping[str, bool]) -> Checked:
         """See `programs_on_host.check`."""
         return self._request("check", Checked, user=user, prefixes=prefixes, names=names)
+
+    def why_no_containers(self) -> str:
+        """Empty if root can make the namespaces and mounts of a container beside this folder."""
+        return self._folder.run(_TRY_CONTAINER)[:300]
 
     def clean(self) -> list[str]:
         """Remove the trees that no run uses, and return their names."""

@@ -392,6 +392,8 @@ class Deployment:
             server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
         if spec.container:
             server["container"] = f"{self._directory}/{container_on_host.FOLDER}"
+        if spec.container and spec.data_dir:
+            server["data"]["layers"] = container_on_host.layers(self._directory, spec.container.name)
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:

@@ -125,6 +125,7 @@ def installed(
         _fetch(list(fetching.values()), stack)
         _upload(fetching, progress)
         _check(hosts)
+        _check_containers({name: host for name, host in hosts.items() if system.server(name).container})
         yield hosts
 
 
@@ -217,6 +218,16 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
         lines = [f"{', '.join(dict.fromkeys(names))}: {problem}" for (problem, _), names in by_problem.items()]
         remedies = dict.fromkeys(remedy for _, remedy in by_problem if remedy)
         raise UnavailableProgram("\n".join(lines), remedy="\n  ".join(remedies))
+
+
+def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
+    reasons = signals.thread_map(lambda host: host.store.why_no_containers(), hosts.values(), CONNECTING_AT_ONCE)
+    if unable := {name: why for name, why in zip(hosts, reasons, strict=True) if why}:
+        raise UsageError(
+            f"{', '.join(unable)}: containers cannot be started: {next(iter(unable.values()))}",
+            remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "
+            "The hosts' files must not be on an overlay themselves: inside Docker, make /var/tmp a volume.",
+        )
 
 
 def _is_label(program: Program) -> bool:

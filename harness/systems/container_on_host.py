@@ -252,6 +252,11 @@ def launcher(base: str, verb: str) -> list[str]:
     return ["python3", "-I", "-S", "-c", code, base, verb]
 
 
+def layers(base: str, name: str) -> tuple[str, str]:
+    """The writable layer, and the image with this name."""
+    return f"{base}/{DATA_DIR}/layer", f"{base}/programs/{name}/rootfs"
+
+
 def added_variables() -> dict[str, str]:
     """What a shell on the host has set for the command."""
     known = {*os.environ.get(HOST_VARIABLES, " ".join(os.environ)).split(), HOST_VARIABLES}

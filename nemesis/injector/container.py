@@ -12,9 +12,11 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from typing import Any
+import re
+from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.errors import Refused
 
 
 class Container:
@@ -50,6 +52,42 @@ class Container:
         if failure and self._path:
             os.unlink(self._path)
         return failure
+
+
+class Layers(NamedTuple):
+    """The two folders of which an overlay makes a container's root."""
+
+    writable: str
+    image: str
+
+    def below(self, path: str) -> str:
+        """The file in the writable layer that a path through /proc stands for.  Raises OSError and Refused.
+
+        The overlay gives it another device, and only the name tells which file it is.
+        """
+        descriptor = os.open(path, os.O_PATH)
+        try:
+            name = os.readlink("/proc/self/fd/%d" % descriptor)
+            real = os.path.realpath(self.writable) + name
+            if os.path.exists(real) and os.path.realpath(real) == real:
+                return real
+            if os.readlink("/proc/self/fd/%d" % descriptor) not in (name, name + " (deleted)"):
+                raise Refused("it renames a file while it syncs it")
+            raise FileNotFoundError(path)
+        finally:
+            os.close(descriptor)
+
+    def is_of_image(self, path: str) -> bool:
+        """Whether this file of the writable layer covers one of the image."""
+        name = os.path.relpath(path, os.path.realpath(self.writable))
+        return not name.startswith("../") and os.path.isfile(os.path.join(self.image, name))
+
+
+def image_of(pid: int) -> list[str]:
+    """The folder of the image in which the process runs, if it does."""
+    with open("/proc/%d/mountinfo" % pid, "rb") as mounts:
+        roots = [line for line in mounts if line.split()[4] == b"/" and is_inside(pid)]
+    return [os.fsdecode(folder) for root in roots for folder in re.findall(rb"lowerdir=([^,]+)", root)]
 
 
 def is_inside(pid: int) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 
-from onethrone.nemesis.injector import seccomp
+from onethrone.nemesis.injector import container, seccomp
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.seccomp import Call
 from onethrone.nemesis.injector.unsynced import UnsyncedWrites
@@ -55,7 +55,10 @@ def _observe(writes: UnsyncedWrites, call: Call) -> None:
         _open(writes, call)
     elif name.startswith("rename"):
         places = (_AT_FDCWD, args[0], _AT_FDCWD, args[1]) if name == "rename" else args
-        writes.rename(_path(call, places[0], places[1]), _path(call, places[2], places[3]))
+        source, target = _path(call, places[0], places[1]), _path(call, places[2], places[3])
+        if not all(map(os.path.isdir, map(os.path.dirname, (source, target)))) and container.is_inside(call.pid):
+            writes.sync_all()  # an absolute link leads elsewhere for us
+        writes.rename(source, target)
     elif name.startswith("link"):
         writes.find_opened()
 
@@ -69,6 +72,8 @@ def _open(writes: UnsyncedWrites, call: Call) -> None:
     path = _path(call, start, address)
     if flags & os.O_TMPFILE == os.O_TMPFILE or "/root/proc/" in path or "/root/dev/fd/" in path:
         raise Refused("it writes synchronously to a file without a name")
+    if container.is_inside(call.pid):
+        raise Refused("it writes synchronously to a file in its container")
     folder = os.path.dirname(path)
     if os.path.isdir(folder):
         ours = os.path.realpath(folder)

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import container, linux
 from onethrone.nemesis.injector.errors import Refused
 
 
@@ -50,9 +50,10 @@ def mark_in_use(pids: list[int], marks: list[str], imports: bool) -> str | None:
 
 
 def _paths_of(pid: int, imports: bool) -> Iterator[str]:
-    """Its program and libraries, its arguments as paths, and the folders from which its Python imports first."""
+    """Its image, program and libraries, its arguments as paths, and the folders from which its Python imports first."""
     folder = "/proc/%d/" % pid
     with contextlib.suppress(OSError):  # it has exited
+        yield from container.image_of(pid)
         yield from (line[line.index("/") :] for line in _read(folder + "maps").splitlines() if "/" in line)
         words = [part for word in _read(folder + "cmdline").split("\0") for part in word.split(":")]
         if imports and "python" in os.path.basename(os.readlink(folder + "exe")):

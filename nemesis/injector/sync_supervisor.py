@@ -43,6 +43,7 @@ import time
 from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector import durable_calls, linux, seccomp
+from onethrone.nemesis.injector.container import Layers
 from onethrone.nemesis.injector.data_files import DataDirectory
 from onethrone.nemesis.injector.seccomp import Call
 from onethrone.nemesis.injector.unsynced import UnsyncedWrites
@@ -216,7 +217,8 @@ class Supervisor:
             self._end(fault_id)
 
     def _follow(self, request: dict[str, Any]) -> dict[str, Any]:
-        writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]))
+        layers = Layers(*request["data"]["layers"]) if "layers" in (request["data"] or ()) else None
+        writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]), layers)
         self.observers.append(lambda call: durable_calls.observe(writes, call))
         self.requests.update({"sync-data": lambda _: writes.settle(), "lose": lambda _: writes.lose()})
         return writes.settle()

@@ -12,6 +12,8 @@ After the server is killed, `lose` puts the snapshots back.  The rules follow ex
 5.  A file that is renamed over another counts as synced then (`auto_da_alloc` in ext4(5)).
 6.  A file loses nothing if it was opened for synchronous writes, or was not written for WRITEBACK_S.
 7.  After a way of syncing that we cannot follow, nothing is lost, and the evidence says why.
+8.  A container's files are followed in its writable layer.  One that was copied there from the image loses nothing
+    before its first sync.
 
 Example: etcd allocates 64 MB for its log, writes 5,000 bytes, syncs, and writes 300 more.  The snapshot has the pages
 up to the first hole.  After the cut the log still has 64 MB, and the 300 bytes are zeros.
@@ -25,6 +27,7 @@ import stat
 import time
 from typing import Any, Callable, NamedTuple
 
+from onethrone.nemesis.injector.container import Layers
 from onethrone.nemesis.injector.data_files import (
     CHUNK_BYTES,
     NAMED_MAX,
@@ -98,9 +101,9 @@ class _File:
 class UnsyncedWrites:
     """Follows the syncs of one server, through all its starts.  Paths may lead through /proc/PID/fd."""
 
-    def __init__(self, directory: Callable[[], DataDirectory]) -> None:
+    def __init__(self, directory: Callable[[], DataDirectory], layers: Layers | None = None) -> None:
         """`directory` is called at each use, so that it can refuse a folder that has become a link."""
-        self._directory = directory
+        self._directory, self._layers = directory, layers
         self._files: dict[tuple[int, int], _File] = {}
         """By device and inode."""
         self._opening: set[str] = set()
@@ -183,7 +186,7 @@ class UnsyncedWrites:
     def _lose(self, path: str, status: os.stat_result) -> int:
         file = self._files.get((status.st_dev, status.st_ino))
         # A file that we do not know may have been moved here after everything was synced.
-        is_durable = file.synchronous if file else status.st_mtime < self._all_synced_at
+        is_durable = file.synchronous if file else status.st_mtime < self._all_synced_at or self._is_of_image(path)
         if is_durable or time.time() - status.st_mtime > WRITEBACK_S:
             return 0
         if status.st_nlink > 1:  # its other name may be in a folder that is not the run's
@@ -191,9 +194,14 @@ class UnsyncedWrites:
         with opened(path, os.O_RDWR) as descriptor:
             return (file.snapshot if file else Snapshot()).put_back(descriptor)
 
+    def _is_of_image(self, path: str) -> bool:
+        return self._layers is not None and self._layers.is_of_image(path)
+
     def _file(self, path: str) -> _File | None:
         """None if there is no regular file at this path."""
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            if self._layers is not None and os.stat(path).st_dev != os.stat(self._directory().path).st_dev:
+                path = self._layers.below(path)
             status = os.stat(path)
             if stat.S_ISREG(status.st_mode):
                 return self._files.get((status.st_dev, status.st_ino)) or self._follow(path)
