@@ -67,7 +67,7 @@ def releases_of(program: Program) -> tuple[str, ...]:
     """List the releases of a program, for `Versioned.releases`.
 
     Args:
-        program: One from conda-forge or PyPI, or an upload whose path contains `{version}`.
+        program: One from conda-forge or PyPI, or an upload or an image whose name contains `{version}`.
 
     Returns:
         Every version, oldest first.  Empty for any other program.
@@ -75,6 +75,8 @@ def releases_of(program: Program) -> tuple[str, ...]:
     Raises:
         UsageError: The package does not exist, or its registry is out of reach.
     """
+    if "{version}" in program.image:
+        return (uploads if program.image.startswith("/") else images).list_releases(program.image)
     for problem in problems(program):
         raise UnavailableProgram(problem, where=program.name)
     if program.conda:

@@ -43,6 +43,12 @@ def digest_of(space: Workspace, reference: Reference, machine: str, at_most_s: f
         return f"sha256:{hashlib.sha256(unpacking.inspect(space, source, machine, at_most_s=at_most_s)).hexdigest()}"
 
 
+def tags_of(space: Workspace, reference: Reference, machine: str, at_most_s: float) -> list[str]:
+    """All tags in the repository of a reference with a tag.  Raises as `digest_of` does."""
+    with _source(space, reference, machine) as source:
+        return list(json.loads(unpacking.list_tags(space, source, machine, at_most_s))["Tags"] or ())
+
+
 def pull(space: Workspace, reference: Reference, machine: str, tree: Path) -> Contents:
     """Fill the new folder `tree` with the image that has the reference's digest.  Raises as `digest_of` does."""
     with _source(space, reference, machine) as source:

@@ -146,3 +146,16 @@ def _digest_of_tag(image: str, name: Reference, machine: str) -> str:
             return last
         files.write_atomically(record, f'"{digest}"'.encode())
         return digest
+
+
+def list_releases(pattern: str) -> tuple[str, ...]:
+    """The numbers that can replace `{version}` in a tag, oldest first.  Raises UnavailableProgram."""
+    name, tag = reference.parse(pattern.replace("{version}", "0")), pattern.rpartition(":")[2]
+    if name is None or not name.tag or pattern.count("{version}") != 1 or "{version}" not in tag:
+        return ()
+    with program_cache.workspace(f"tags-{hashlib.sha256(str(name).encode()).hexdigest()[:32]}", pattern) as folder:
+        tags = registry.tags_of(Workspace(folder, pattern), name, os.uname().machine, ANSWER_S)
+    shape = re.compile(r"(v?[0-9]+(?:\.[0-9]+)*)".join(map(re.escape, tag.split("{version}"))))
+    versions = {match[1] for match in map(shape.fullmatch, tags) if match}
+    exact = [one for one in versions if not any(other.startswith(f"{one}.") for other in versions)]  # 7.2 moves
+    return tuple(sorted(exact, key=program_cache.version_key))

@@ -61,6 +61,12 @@ def inspect(space: Workspace, source: Source, machine: str, *options: str, at_mo
     return _skopeo(space, source, machine, arguments, at_most_s)
 
 
+def list_tags(space: Workspace, source: Source, machine: str, at_most_s: float) -> bytes:
+    """The tags of the image's repository, as JSON.  Raises ToolFailed."""
+    arguments = ["list-tags", *(f"--{option}" for option in source.options), source.name.rpartition(":")[0]]
+    return _skopeo(space, source, machine, arguments, at_most_s)
+
+
 def _skopeo(space: Workspace, source: Source, machine: str, arguments: Sequence[str], at_most_s: float) -> bytes:
     has_policy = any(os.path.exists(os.path.expanduser(path)) for path in _POLICIES)
     return space.run(
