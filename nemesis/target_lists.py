@@ -27,7 +27,7 @@ Example: f1 is left out.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 HOST_PREFIX = "host:"
@@ -99,6 +99,20 @@ def host_of(name: str) -> str:
 def name_of(host: str) -> str:
     """The inverse of `host_of`."""
     return host if _PLAIN_HOST.fullmatch(host) else HOST_PREFIX + host
+
+
+def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> str:
+    """The list, with these hosts in place of their other names.  A word, or a name like n2, keeps its meaning.
+
+    >>> renamed("db1, leader except host:db2", {"db1": "n1", "db2": "n2", "leader": "n3"}, ["leader"])
+    'n1, leader except n2'
+    """
+
+    def host(name: str) -> str:
+        other = name.removeprefix(HOST_PREFIX)
+        return name_of(hosts[other]) if other in hosts and name not in words and other not in hosts.values() else name
+
+    return join(Term(host(one.name), tuple(map(host, one.excluded)), host(one.preferred)) for one in parse(targets))
 
 
 def reference_of(name: str) -> Reference | None:

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -351,11 +351,17 @@ def read(path: Path) -> CampaignPlan:
 
 
 def load(
-    path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | None = None, changes: Document | None = None
+    path: Path,
+    trusted: trust.Trust = trust.NO_TRUST,
+    *,
+    resumed: Path | None = None,
+    changes: Document | None = None,
+    describe: Callable[[str], str] = str,
 ) -> CampaignPlan:
     """Read a plan in order to run it, with the keys of `changes` in place of its own, and check all of it.
 
-    See `trust.admit` for the other arguments.  Raises UsageError with everything that is wrong, one problem a line.
+    `describe` replaces each system, such as a Compose file with its complete system file.  See `trust.admit` for the
+    other arguments.  Raises UsageError with everything that is wrong, one problem a line.
     """
     remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
     parsed = toml_document.read(path, CampaignPlan, remedy, saved=resumed is not None)
@@ -363,6 +369,7 @@ def load(
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
+    toml_document.rename_systems(document, describe)
     return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
 
 
@@ -552,9 +559,12 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
-    """With a lease: the store and three candidates, or as many as each ensemble has room for."""
+    """A Compose file's members.  With a lease: the store and three candidates, or as many as each ensemble has room for."""
     with suppress(UsageError):  # `_problems` names it
-        if usual := usual_hosts(target.system, target.system_settings):
+        usual = usual_hosts(target.system, target.system_settings)
+        if registry.is_compose(target.system):
+            return (usual,)
+        if usual:
             sizes = {min(usual, capacity(plan, ensemble)) for ensemble in plan.hosts.ensembles}
             return tuple(sorted(size for size in sizes if size >= usual - 1)) or (usual,)
     return target.servers

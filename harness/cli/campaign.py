@@ -35,6 +35,7 @@ from onethrone.harness.cli.options import (
     SAFETY,
     Duration,
     dask_workers,
+    described_system,
     flag,
     flags,
     with_system,
@@ -304,10 +305,12 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     if options.systems:
+        options = dataclasses.replace(options, systems=tuple(map(described_system, options.systems)))
         return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(f"no system is named, and there is no {DEFAULT} here", remedy=_NAME_YOUR_SYSTEM)
-    return plans.load(options.path or DEFAULT, trust.Trust("trust" in options.of_run), changes=options.plan_keys())
+    trusted = trust.Trust("trust" in options.of_run)
+    return plans.load(options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=described_system)
 
 
 def _document(options: _Options) -> Document:

@@ -133,7 +133,8 @@ def failover(
     if baseline is not None:
         file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
         before = Baseline(metrics.load(file, "--baseline"), str(file))
-    is_temporary, options = "candidate" in options, with_system(options)
+    given, options = options.get("system"), with_system(options)
+    is_temporary = options.get("system") != given
     if resume:
         if conflicts := [name for name in _FIXED_OPTIONS if name in options] or ["faults"] * (faults is not None):
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
@@ -186,8 +187,8 @@ def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> Failov
 
 
 def _profile_name(plan: Plan) -> str:
-    """`plan.system` may be a path.  With a lease, the hosts may still be too few."""
-    return system_of(plan, Ensemble({}) if registry.is_lease(plan.system) else None).profile().name
+    """`plan.system` may be a path.  With a lease or a Compose file, the number of hosts may still be wrong."""
+    return system_of(plan, Ensemble({}) if usual_hosts(plan.system, plan.system_settings) else None).profile().name
 
 
 def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool, is_temporary: bool) -> FailoverPlan:
@@ -198,7 +199,8 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
         hosts = on_hosts(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
         name = Path(measured.system).name if is_temporary else measured.system
         systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
-    faults = tuple((LEASE_FAULTS if all(sizes) else FAULTS).split(",")) if default_faults else plan.faults
+    are_leases = all(registry.is_lease(run.system) for _, run in plan.systems)
+    faults = tuple((LEASE_FAULTS if are_leases else FAULTS).split(",")) if default_faults else plan.faults
     return plan._replace(systems=tuple(systems), faults=faults)
 
 

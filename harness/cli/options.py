@@ -234,8 +234,10 @@ def _each(value: object) -> tuple[object, ...]:
     return value if isinstance(value, tuple) else (value,)
 
 
-def with_system(options: Options) -> Options:
+def with_system(options: Options, *, boots: bool = True) -> Options:
     """The options with `system` in place of --store and its companions.  Its file lasts as long as the command.
+
+    A Compose file becomes a system file, too.  Without `boots`, nothing is started to complete that.
 
     Raises:
         UsageError: The options do not go together.
@@ -246,8 +248,20 @@ def with_system(options: Options) -> Options:
     system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
     for notice in () if ctx.params.get("quiet") else notices:
         click.echo(f"onethrone: {notice}", err=True)
+    system = described_system(system, boots=boots)
     others = {keyword: value for keyword, value in options.items() if keyword not in candidate_options.KEYWORDS}
     return typing.cast(Options, others | ({"system": system} if system else {}))
+
+
+def described_system(system: str, *, boots: bool = True) -> str:
+    """`harness.runs.options.described`, for as long as the command lasts.  A dry run boots nothing."""
+    from onethrone.harness.common.progress import Progress
+    from onethrone.harness.runs.options import described
+
+    ctx = click.get_current_context()
+    progress = Progress(quiet=bool(ctx.params.get("quiet")))
+    progress.hold_clock()
+    return described(system, ctx.with_resource(ExitStack()), progress, dry_run=ctx.params.get("dry_run") or not boots)
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

@@ -37,7 +37,7 @@ from onethrone.harness.runs.options import (
     source_plan,
     with_consent,
 )
-from onethrone.harness.systems import notation, uploads
+from onethrone.harness.systems import notation, registry, uploads
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
@@ -68,8 +68,8 @@ def system() -> None:
 @click.option(
     "--from",
     "source",
-    metavar="NAME",
-    help="Copy this system of the catalog, with its client.",
+    metavar="NAME|FILE",
+    help="Copy this system of the catalog, with its client. Or describe the services of this Compose file.",
     shell_complete=complete_system,
 )
 @flags(*candidate_options.KEYWORDS)
@@ -82,6 +82,11 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
 
     if options:
         return _init_candidates(path, source, candidate_options.candidates_of(options))
+    if source and notation.is_compose_file(source):
+        file, hosts = scaffold.create_for_compose(path, Path(source))
+        click.echo(f"Wrote {file}.\nCheck its `members`, and fill in what Onethrone cannot know. Then try it:")
+        click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
+        return exit_codes.VALID
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
     click.echo("Change it as you like, then try it:" if source else "Fill in `start`, then see what its servers log:")
@@ -163,7 +168,7 @@ def check(
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
     words = candidate_options.words(candidate_options.candidates_of(options))
     described = shlex.join([*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))])
-    if lab and (log_paths or poll):
+    if registry.is_lease(plan.system) and (log_paths or poll):
         raise UsageError("a candidate's lines are matched on its host", remedy=f"Try them with --hosts {lab}.")
     if hosts:
         plan = checks.check(overridden(plan, options), "")
@@ -173,7 +178,9 @@ def check(
     if log_paths or poll:
         result = _check_logs(plan, log_paths, poll, server, addresses)
         return _print(
-            result, as_json, [] if result.problems else [f"Next: onethrone system check {described} --hosts lab:3"]
+            result,
+            as_json,
+            [] if result.problems else [f"Next: onethrone system check {described} --hosts {lab or LAB}"],
         )
     return _validate(plan, described, as_json)
 
@@ -182,8 +189,10 @@ def _system_to_check(name: str | None, options: Options) -> str:
     if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
         raise click.UsageError("Name a file or a system, or give --store and --candidate.", click.get_current_context())
     if name and os.path.isfile(name) and not notation.is_file(name):
-        raise UsageError(f"{name}: the name of a system file has to end in {notation.FILE}")
-    return str(with_system(options | {"system": name or ""})["system"])
+        raise UsageError(
+            f"{name}: the name of a system file has to end in {notation.FILE}, and that of a Compose file in .yaml"
+        )
+    return str(with_system(options | {"system": name or ""}, boots="hosts" in options)["system"])
 
 
 def _validate(plan: Plan, described: str, as_json: bool) -> int:
@@ -205,6 +214,8 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
     bounds = [f"{one.promise} ({'always' if one.kind == 'always' else f'within {one.bound_s:g} s'})" for one in judged]
     if lease := profile.lease:
         click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{' (assumed)' * lease.assumed}")
+    for line in profile.assumptions:
+        click.echo(line)
     click.echo(f"claimed: {', '.join(bounds) or 'nothing'}")
     click.echo(f"not claimed: {', '.join(claim.promise for claim in claims if claim.kind == 'reported') or 'nothing'}")
     click.echo("The description is well-formed, but nothing was tried yet.")

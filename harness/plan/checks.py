@@ -14,13 +14,13 @@ from typing import TypeVar
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.harness import Message, Text, UsageError, joined
+from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach, custom, latency, speedup
 from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from onethrone.harness.systems import conformance, extra_options, registry, services
+from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis import pairs
@@ -74,7 +74,7 @@ def problems(plan: Plan) -> list[Problem]:
             for key, message in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
             if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
-    result += _attach_problems(plan)
+    result += [*_attach_problems(plan), *_compose_problems(plan)]
     try:
         system = system_of(plan)
     except UsageError as error:
@@ -103,6 +103,16 @@ def _incompatible_kinds(plan: Plan) -> Iterator[Text]:
         for kind in plan.nemesis.kinds:
             if kind in KINDS and HOST_CLOCK in KINDS[kind].backends and not plan.hosts.allow_host_clock:
                 yield Message(f"{kind}: nobody allowed it: ", clock_permission.HOW_TO_ALLOW)
+
+
+def _compose_problems(plan: Plan) -> Iterator[Problem]:
+    """The services of a Compose file look each other up by name, and only a lab has a resolver for that."""
+    if any(registry.is_compose(notation.name_in(name)) for name in plan.hosts.systems.values()) or (
+        plan.hosts.systems and registry.is_compose(plan.system)
+    ):
+        yield Problem("hosts", "systems", "leave it out: a Compose file says itself what runs on each host")
+    if registry.is_compose(plan.system) and (plan.hosts.names or not plan.hosts.make.startswith("lab:")):
+        yield Problem("hosts", "", Message("a Compose file runs only in a lab; leave out ", Option("hosts")))
 
 
 def _attach_problems(plan: Plan) -> list[Problem]:

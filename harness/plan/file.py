@@ -89,12 +89,12 @@ def save(plan: Plan, path: Path) -> None:
 
 
 def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
-    """Copy the file of an election through a lease into a folder, and return the copy.  Any other system stays.
+    """Copy the system file of a lease or of a Compose file into a folder, and return the copy.  Any other system stays.
 
-    The file of `--candidate` is gone when the command ends, and you may edit a candidate while it is being tested.
+    A file that was made for the command is gone when the command ends, and you may edit a candidate while it is being tested.
     Raises OSError.
     """
-    if not registry.is_lease(system):
+    if not (registry.is_lease(system) or registry.is_compose(system)):
         return system
     folder.mkdir(parents=True, exist_ok=True)
     copy = folder.resolve() / Path(system).name

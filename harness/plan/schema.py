@@ -125,13 +125,21 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
     return system.server(host_names(plan)[0]).events
 
 
+def hosts_of_services(plan: Plan) -> dict[str, str]:
+    """The host of each member of a Compose file, by its name.  Empty for any other system.  Raises UsageError."""
+    systems = system_of(plan).profile().systems if registry.is_compose(plan.system) else {}
+    return {name: host for host, name in systems.items()}
+
+
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
-    """The number of hosts for a store and its candidates; 0 for a system without a lease.  Raises UsageError."""
-    return (
-        registry.create(system, settings, Ensemble({})).profile().candidate_traits.usual_hosts
-        if registry.is_lease(system)
-        else 0
-    )
+    """The number of hosts for a store and its candidates, or for a Compose file's members.  Otherwise 0.
+
+    Raises UsageError.
+    """
+    if not (registry.is_lease(system) or registry.is_compose(system)):
+        return 0
+    profile = registry.create(system, settings, Ensemble({})).profile()
+    return profile.fixed_hosts or profile.candidate_traits.usual_hosts
 
 
 def time_limit_s(plan: Plan, system: System) -> float:

@@ -7,7 +7,7 @@ table `[system.NAME]` with the system's settings.  NAME is in the notation of `h
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -55,15 +55,21 @@ def system_tables(document: Document) -> list[Document]:
     return [document, *(table for table in (targets if isinstance(targets, list) else ()) if isinstance(table, dict))]
 
 
-def with_absolute_paths(document: Document, folder: Path) -> Document:
-    """Make the paths of TOML systems, promises and workloads absolute; they are relative to `folder`."""
+def rename_systems(document: Document, rename: Callable[[str], str]) -> None:
+    """Replace the system of the plan, and that of each target of a campaign."""
     for table in system_tables(document):
-        _make_references_absolute(table, folder)
         system = table.get(SYSTEM)
         if isinstance(system, str):
-            table[SYSTEM] = _absolute(system, folder)
+            table[SYSTEM] = rename(system)
         elif isinstance(system, dict):
-            table[SYSTEM] = {_absolute(text, folder): settings for text, settings in system.items()}
+            table[SYSTEM] = {rename(text): settings for text, settings in system.items()}
+
+
+def with_absolute_paths(document: Document, folder: Path) -> Document:
+    """Make the paths of TOML systems, promises and workloads absolute; they are relative to `folder`."""
+    rename_systems(document, lambda text: _absolute(text, folder))
+    for table in system_tables(document):
+        _make_references_absolute(table, folder)
         for owner in (table, table.get("hosts")):
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}

@@ -57,6 +57,12 @@ _SHORT_KEYS = {"at": "at_s", "for": "for_s"}
 _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
+Services = Mapping[str, str]
+"""The host of each member of a Compose file, by its name."""
+NO_SERVICES: Services = {}
+_TARGET_KEYS = ("target", "targets", "names")
+
+
 def file_of(path: Path, option: Text = "") -> Path:
     """The path itself, or the schedule of a run's folder.  Raises UsageError, which starts with `option`."""
     for file in (path / name for name in ("schedule.json", GUESS_NAME)) if path.is_dir() else (path,):
@@ -72,12 +78,13 @@ def name_of(path: Path | str) -> str:
     return str(path) if path and Path(path).name != FILE_NAME else "schedule"
 
 
-def load(path: Path, hosts: Collection[str] = (), seed: int = 0) -> Schedule:
+def load(path: Path, hosts: Collection[str] = (), seed: int = 0, services: Services = NO_SERVICES) -> Schedule:
     """The schedule of a file, written by hand or saved by a run.  It is TOML unless its name or its start says JSON.
 
     Args:
         hosts: The hosts of the run, if they are known.  Their number is the default of `servers`.
         seed: The default of `seed`.
+        services: Names that may stand for hosts.
 
     Raises:
         UsageError: With a line for each mistake.
@@ -85,13 +92,13 @@ def load(path: Path, hosts: Collection[str] = (), seed: int = 0) -> Schedule:
     try:
         text = schedules.read(path)
         if path.suffix == ".json" or text.lstrip().startswith(b"{"):
-            return _build(schedules.decode(text, str(path)), str(path), hosts, len(hosts), seed)
+            return _build(schedules.decode(text, str(path)), str(path), hosts, len(hosts), seed, services)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
-    return _build(toml.read(path, noun="schedule"), path, hosts, len(hosts), seed)
+    return _build(toml.read(path, noun="schedule"), path, hosts, len(hosts), seed, services)
 
 
-def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
+def complete(data: ScheduleData, servers: int, seed: int, services: Services = NO_SERVICES) -> Schedule:
     """The schedule of this data.  `servers` and `seed` are defaults.  Raises UsageError, naming the fault and key."""
     document = dict(data) if isinstance(data, Mapping) else {"faults": data}
     if not isinstance(document.get("faults"), list | tuple):
@@ -102,12 +109,14 @@ def complete(data: ScheduleData, servers: int, seed: int) -> Schedule:
         raise UsageError(str(error)) from None
     except (TypeError, ValueError):
         raise UsageError("it can hold only dicts, lists, strings and numbers", where="schedule") from None
-    return _build(document, "schedule", (), servers, seed)
+    return _build(document, "schedule", (), servers, seed, services)
 
 
-def as_file(data: ScheduleData, servers: int, seed: int, resources: ExitStack) -> Path:
+def as_file(
+    data: ScheduleData, servers: int, seed: int, resources: ExitStack, services: Services = NO_SERVICES
+) -> Path:
     """The same schedule as a file, which exists until `resources` is closed."""
-    return temporary_file(complete(data, servers, seed), resources)
+    return temporary_file(complete(data, servers, seed, services), resources)
 
 
 def temporary_file(schedule: Schedule, resources: ExitStack) -> Path:
@@ -117,7 +126,9 @@ def temporary_file(schedule: Schedule, resources: ExitStack) -> Path:
     return file
 
 
-def _build(document: Document, where: Path | str, hosts: Collection[str], servers: int, seed: int) -> Schedule:
+def _build(
+    document: Document, where: Path | str, hosts: Collection[str], servers: int, seed: int, services: Services
+) -> Schedule:
     """`where` is a Path if mistakes can be looked up in a TOML file, for their lines."""
     array = "faults" if "faults" in document else "fault"
     records = document.pop(array, None)
@@ -125,7 +136,7 @@ def _build(document: Document, where: Path | str, hosts: Collection[str], server
         raise UsageError(f"{where}: a schedule needs its faults, each under a line [[fault]] (docs/schedules.md)")
     reader = _FaultReader(array)
     for record in records:
-        reader.read(record)
+        reader.read(_with_hosts(record, services) if services else record)
     field_of = {field.encode_name: field for field in msgspec.structs.fields(Schedule)}
     hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "", {})
@@ -140,6 +151,18 @@ def _build(document: Document, where: Path | str, hosts: Collection[str], server
         problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
     toml.refuse(where, problems)
     return schedule
+
+
+def _with_hosts(value: Any, services: Services, is_target: bool = False) -> Any:
+    """A fault's record, with its host in place of each service that a target names."""
+    if isinstance(value, dict) and not is_target:
+        return {
+            key: _with_hosts(part, services, key in _TARGET_KEYS) if key in (*_TARGET_KEYS, "params") else part
+            for key, part in value.items()
+        }
+    if isinstance(value, list) and is_target:
+        return [_with_hosts(item, services, is_target) if isinstance(item, str) else item for item in value]
+    return target_lists.renamed(value, services, targets.TARGETS) if is_target and isinstance(value, str) else value
 
 
 def _highest_host(all_faults: Sequence[Fault]) -> int:

@@ -190,7 +190,7 @@ def find_servers(
     """The server of each host.  Raises UsageError with everything that is wrong, one host a line, or HostError."""
 
     def find_one(host: str) -> RunningServer | str:
-        return _find_server(remotes[host], privilege[host], attach)
+        return find_server(remotes[host], privilege[host], attach)
 
     servers = dict(zip(remotes, signals.thread_map(find_one, remotes), strict=True))
     if problems := [f"{host}: {reason}" for host, reason in servers.items() if isinstance(reason, str)]:
@@ -198,7 +198,7 @@ def find_servers(
     return {host: server for host, server in servers.items() if isinstance(server, RunningServer)}
 
 
-def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
+def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
     """The server, or why there is none."""
     criteria = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
     argv = remote.limited(DEADLINE_S, "python3", "-", json.dumps(criteria))
@@ -247,7 +247,6 @@ def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningS
         read=read,
         query=query,
         getenv=getenv,
-        cwd=facts["cwd"],
         log=facts["log"],
         backlog=lambda: output(facts["backlog"], BACKLOG_MAX).decode("utf-8", "replace").splitlines(),
         attach={

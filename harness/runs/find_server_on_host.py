@@ -211,7 +211,7 @@ def find(request: dict[str, str]) -> dict[str, Any]:
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             argv = file.read(1 << 20).decode("utf-8", "replace").split("\0")[:-1]
-        facts["program"], facts["cwd"] = os.readlink(f"/proc/{pid}/exe"), os.readlink(f"/proc/{pid}/cwd")
+        facts["program"] = os.readlink(f"/proc/{pid}/exe")
         if os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"):
             facts["no_network"] = f"{facts['what']} has a network of its own, apart from its host's"
     except OSError:

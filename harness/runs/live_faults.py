@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.schema import Plan, host_names
+from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import SEED_MAX, storm, target_lists
@@ -144,6 +144,7 @@ class LiveFaults:
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:
+        target = target if target in (*WORDS, *self._hosts) else hosts_of_services(self.plan).get(target, target)
         if target in self.plan.nemesis.never:
             raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
         if target in self._hosts:

@@ -28,6 +28,8 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, provenance
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import current as current_progress
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.plan import (
@@ -49,6 +51,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
+from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.limits import Limits
@@ -71,6 +74,7 @@ def plan_of(
         UsageError: The options are wrong, or lack trust or consent.
     """
     system, notices = candidate_options.system_for(options, resources)
+    system = described(system, resources, dry_run=dry_run)
     source = _Source.of(options, system)
     changes = _changes(options.get("settings") or ())
     hosts = source.hosts
@@ -79,8 +83,9 @@ def plan_of(
     trusted = source.trust._replace(granted=source.trust.granted or dry_run)
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted)
     saved_speedup = plan.time.speedup
-    plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = system_option.apply(plan, system) if system else plan
+    plan = _with_compose_file(plan, resources, dry_run)
+    plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _checked(with_settings(plan, changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _from_speed(saved_speedup, plan, options, resources)
@@ -92,6 +97,33 @@ def plan_of(
         unloaded = list(_load_custom_code(plan, source.plan))
         plan = with_consent(plan, options)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
+
+
+def described(system: str, resources: ExitStack, progress: Progress | None = None, *, dry_run: bool = False) -> str:
+    """A text for `--system`, with a complete system file in place of each Compose file (`first_boot`).
+
+    Raises UsageError, and HarnessError if a first boot cannot be made.
+    """
+
+    def complete(name: str) -> str:
+        if not registry.is_compose(name):
+            return name
+        from onethrone.harness.runs import first_boot  # it loads paramiko, which a shell's completion cannot wait for
+
+        path = Path(registry.absolute(name, Path()))
+        return str(first_boot.complete_file(path, resources, progress or current_progress(), dry_run=dry_run))
+
+    return notation.with_files(system, complete)
+
+
+def _with_compose_file(plan: plans.Plan, resources: ExitStack, dry_run: bool) -> plans.Plan:
+    """A plan may name a Compose file, too, and then needs no hosts."""
+    if not registry.is_compose(plan.system):
+        return plan
+    system = described(plan.system, resources, dry_run=dry_run)
+    plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
+    has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
+    return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
 
 
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
@@ -207,7 +239,8 @@ def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack
     data = options.get("schedule")
     if data is None or isinstance(data, str | PathLike):
         return None
-    return written_schedule.as_file(data, len(plans.host_names(plan)), options.get("seed") or plan.seed, resources)
+    servers, seed = len(plans.host_names(plan)), options.get("seed") or plan.seed
+    return written_schedule.as_file(data, servers, seed, resources, plans.hosts_of_services(plan))
 
 
 def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
@@ -232,7 +265,9 @@ def _from_speed(saved_speedup: float, plan: plans.Plan, options: Options, resour
         plan = speedup.at_speed(saved, plan.time.speedup)
     if not plan.nemesis.schedule or (options.get("plan") and options.get("schedule")):
         return plan
-    schedule = written_schedule.load(Path(plan.nemesis.schedule), plans.host_names(plan), plan.seed)
+    schedule = written_schedule.load(
+        Path(plan.nemesis.schedule), plans.host_names(plan), plan.seed, plans.hosts_of_services(plan)
+    )
     file = written_schedule.temporary_file(speedup.stretched(schedule, saved, plan.time.speedup), resources)
     return plan.with_key("nemesis.schedule", str(file))
 

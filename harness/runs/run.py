@@ -51,7 +51,16 @@ from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
-from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError, describe_unexpected
+from onethrone.harness import (
+    ConnectionRefused,
+    HarnessError,
+    HostError,
+    Message,
+    Option,
+    Spelling,
+    UsageError,
+    describe_unexpected,
+)
 from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.common.rerun import confirm_command
@@ -88,6 +97,7 @@ from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.log_parsing import IncompleteLog, UnreadableLog, by_hosts
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.watch import screen
+from onethrone.harness.workloads.interface import SocketLike
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
@@ -747,10 +757,22 @@ class Phases:
         if clients is None or not self.plan.workload.is_default:
             return None
         is_brisk = clients.lightweight and not self.plan.attach.enabled
+        usual_port = self.system.profile().default_port
+        own_ports = {(host, usual_port): self.system.server(host).client_port for host in self.names}
+
+        def connect(host: str, port: int) -> SocketLike:
+            """A server that somebody else has configured has its own port, and may not listen on loopback."""
+            remote, own_port = self.cluster.remotes[host], own_ports.get((host, port))
+            if not own_port:
+                return remote.forward("127.0.0.1", port)
+            with contextlib.suppress(ConnectionRefused):
+                return remote.forward("127.0.0.1", own_port)
+            return remote.forward(self.cluster.current_addresses[host][0], own_port)
+
         return Workload(
             self.names,
             clients.sessions,
-            lambda host, port: self.cluster.remotes[host].forward("127.0.0.1", port),
+            connect,
             self.recorder,
             self.recorder.now,
             workers=self.plan.workload.workers,

@@ -21,7 +21,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
 from onethrone.harness.plan.checks import in_every_role
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, hosts_of_services, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.elections import rules_of
@@ -72,7 +72,9 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     """
     if not plan.nemesis.schedule:
         return None, ""
-    schedule = written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed)
+    schedule = written_schedule.load(
+        Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan)
+    )
     if plan.nemesis.repeat == "times":
         schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
     kinds = plan.nemesis.kinds or tuple(KINDS)

@@ -69,7 +69,6 @@ class RunningServer:
         attach: How the host's injector finds and restarts it.
         irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
         getenv: Returns the value of a variable in its environment, or "".
-        cwd: Its working directory, as it sees it.
     """
 
     host: str
@@ -84,7 +83,6 @@ class RunningServer:
     attach: Mapping[str, Any]
     irreversible: Mapping[str, str] = field(default_factory=dict)
     getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
-    cwd: str = "/"
 
     @property
     def description(self) -> str:

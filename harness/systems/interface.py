@@ -346,6 +346,7 @@ class Profile:
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
         systems: What runs on each host, if that differs: the title of its system, or its Compose service.
+        fixed_hosts: The number of hosts that it needs, if no other number will do.
         assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
@@ -369,6 +370,7 @@ class Profile:
     complete_reports: bool = False
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
+    fixed_hosts: int = 0
     assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose import document
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.lease import from_options, stores
 from onethrone.harness.systems.lease.file import CANDIDATES
@@ -33,13 +34,20 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     """
     if source is not None and not registry.in_catalog(source):
         known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
-        raise UsageError(f"the catalog has no {source!r}; it has {known}", where="--from")
+        raise UsageError(f"the catalog has no {source!r}; it has {known}; a Compose file ends in .yaml", where="--from")
     path = _checked(path or Path(f"{source or DEFAULT_NAME}{notation.FILE}"))
     original = registry.file_of(source) if source else None
     if original is None:
         return _write({path: TEMPLATE.read_bytes().replace(b"THIS_FILE", os.fsencode(shlex.quote(path.name)))})
     names = sources.names(schema.read_document(original))
     return _write({path: original.read_bytes()} | {path.parent / n: (original.parent / n).read_bytes() for n in names})
+
+
+def create_for_compose(path: Path | None, compose: Path) -> tuple[Path, str]:
+    """Write a file for the services of a Compose file.  Returns its path, and its hosts.  Raises UsageError."""
+    path = _checked(path or Path(f"{schema.read(compose).name}{notation.FILE}"))
+    text, count = document.to_fill_in(compose.absolute(), path)
+    return _write({path: text})[0], f"lab:{count}"
 
 
 def create_for_lease(path: Path | None, options: CandidateOptions) -> tuple[Path, str]:

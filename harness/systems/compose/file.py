@@ -23,8 +23,6 @@ from onethrone.harness.systems.compose.keys import Finding, Rule
 from onethrone.harness.systems.compose.model import Content, Model
 from onethrone.harness.systems.containers import Service
 
-SUFFIXES = (".yaml", ".yml")
-
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
@@ -41,11 +39,6 @@ class Project:
     services: Mapping[str, Service] = field(repr=False)
     notes: Sequence[str] = ()
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
-
-
-def is_compose_file(path: str | Path) -> bool:
-    """Whether this is the name of a Compose file.  The file is not opened."""
-    return str(path).lower().endswith(SUFFIXES)
 
 
 @functools.lru_cache(maxsize=16)

@@ -1,4 +1,4 @@
-"""Reads from the servers of a first boot what their built-in system has to know: timeouts, ports and folders.
+"""Reads from the servers of a first boot what their built-in system has to know: timeouts and ports.
 
 The model.  An image may turn any variable into any flag or file, so the Compose file does not say what a timeout is.
 The running server does, in its log, its configuration or its status.  The result is the table `[assumed]`.
@@ -13,7 +13,6 @@ The rules:
 from __future__ import annotations
 
 import math
-import posixpath
 import re
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -23,7 +22,7 @@ import msgspec
 
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
 from onethrone.harness.systems.etcd import attach as etcd
 from onethrone.harness.systems.log_parsing import go_duration_s
 from onethrone.harness.systems.nats import release as nats_release
@@ -74,7 +73,6 @@ def _etcd(servers: Servers) -> AssumedTable:
             **({"flags": "--unsafe-no-fsync"} if unsynced else {}),
         },
         ports=tuple(sorted({port for name in servers for port in etcd.peer_ports(servers[name], options[name])})),
-        data_dirs=_folders(servers, r'(?:"data-dir":"|data dir = )([^"\s]+)'),
     )
     try:
         members = {name: etcd.member_of(server) for name, server in servers.items()}
@@ -103,7 +101,6 @@ def _zookeeper(servers: Servers) -> AssumedTable:
         | ({"config": "forceSync=no"} if unsynced else {}),
         ports=tuple(sorted(configured.peer_ports)),
         client_ports=dict(configured.client_ports),
-        data_dirs={name: posixpath.join(servers[name].cwd, configs[name]["dataDir"]) for name in servers},
         no_clients="" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS",
     )
 
@@ -125,7 +122,6 @@ def _nats(servers: Servers) -> AssumedTable:
         settings={"streams": 1, "replicas": min(5, len(servers)), **({} if is_usual else {"ping_max": 1000})},
         ports=tuple(sorted(set(ports["route"].values()))),
         client_ports=ports["client"],
-        data_dirs=_folders(servers, r'Store Directory: +"([^"]+)"'),
         no_clients=_LOCKED if not is_open else "a stream has at most 5 replicas" * (len(servers) > 5),
     )
 
@@ -143,7 +139,6 @@ def _hashicorp(port: int, multiplier: str, servers: Servers) -> AssumedTable:
     values = [match[1] for text in answers.values() if (match := re.search(multiplier, text))]
     return AssumedTable(
         settings={"raft_multiplier": max(map(int, values))} if values else {},
-        data_dirs=_folders(servers, r'"DataDir": ?"([^"]+)"', answers),
     )
 
 
@@ -156,7 +151,6 @@ def _mongodb(servers: Servers) -> AssumedTable:
             return unknown("its servers do not show their status on port 27017 without TLS or a password")
     return AssumedTable(
         settings={"election_s": math.ceil(max(map(int, timeouts.values())) / 100) / 10},
-        data_dirs=_folders(servers, r'"dbPath": ?"([^"]+)"'),
     )
 
 
@@ -183,7 +177,7 @@ def _in_each(servers: Servers, pattern: str, what: str) -> dict[str, Any]:
     return {name: values[-1] for name, values in found.items()}
 
 
-def _folders(servers: Servers, pattern: str, texts: Mapping[str, str] | None = None) -> dict[str, str]:
-    """The absolute path that the pattern captures in each server's text, by default its log."""
-    matches = {name: re.search(pattern, texts[name] if texts else _log(server)) for name, server in servers.items()}
-    return {name: posixpath.join(servers[name].cwd, match[1]) for name, match in matches.items() if match}
+def common_ports(servers: Servers) -> tuple[int, ...]:
+    """The ports on which all servers listen.  Those of their peers are among them."""
+    every = [server.listens for server in servers.values()]
+    return tuple(sorted(frozenset.intersection(*every))[:PORTS_MAX]) if every else ()

@@ -21,7 +21,6 @@ from typing import Any
 
 from onethrone.harness.systems import log_formats
 from onethrone.harness.systems.containers import Service
-from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.reports import HostTime, ReportedError, ServerReport, StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system.log import WHEN_READ, PatternLogParser
@@ -31,9 +30,9 @@ from onethrone.harness.systems.toml_system.names import ServerNames
 class MemberNames(ServerNames):
     """The names of the members.  A service's own names come first, as in `db2`, `db2:7000` or `rabbit@db2`."""
 
-    def __init__(self, nodes: Mapping[str, Node], services: Mapping[str, Service], *names: Any) -> None:
-        """`services` are by host.  The other arguments are those of `ServerNames`."""
-        super().__init__(nodes, *names)
+    def __init__(self, names: ServerNames, services: Mapping[str, Service]) -> None:
+        """`names` are those that any system file gives its servers.  `services` are by host."""
+        vars(self).update(vars(names))
         every = [name for one in services.values() for name in {one.name, *one.aliases}]
         self._own = {
             host: {name for name in (one.name, *one.aliases) if every.count(name) == 1}

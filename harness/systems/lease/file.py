@@ -256,11 +256,13 @@ def setting_in(value: object) -> str:
 
 
 def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
-    """The hosts of a system for which none are given, such as "lab:4".  Empty unless it has a store.
+    """The hosts of a system for which none are given, such as "lab:4".  Empty if any number will do.
 
     `changes` are settings, each KEY=VALUE.  Raises UsageError for an invalid file.
     """
-    if not registry.is_lease(path := notation.file_in(system)):
+    if registry.is_compose(path := notation.file_in(system)):
+        return f"lab:{registry.create(os.path.abspath(path), None, Ensemble({})).profile().fixed_hosts}"
+    if not registry.is_lease(path):
         return ""
     document = toml.read(Path(path), noun="system file")
     defaults = parse(document, Path(path)).settings

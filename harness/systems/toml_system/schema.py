@@ -213,8 +213,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
 def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     if not is_compose_file(system.compose) or "\0" in system.compose:
         yield Problem("", "compose", "needs the path of a Compose file, which ends in .yaml or .yml")
-    if "start" in document:
-        yield Problem("", "start", "has no effect beside compose, whose file says how a server starts; remove one")
+    for key in document.keys() & {"start", "user", "data_dir"}:
+        yield Problem("", key, "has no effect beside compose, which says how a server runs; remove it")
     if len(set(system.members)) < len(system.members):
         yield Problem("", "members", "names a service twice")
     if system.init and not system.members:
@@ -222,7 +222,7 @@ def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
-    if system.survives_power_cut and not system.data_dir:
+    if system.survives_power_cut and not (system.data_dir or system.compose):
         yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')

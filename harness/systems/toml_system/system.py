@@ -227,9 +227,9 @@ class TomlSystem:
             shell_commands=self._shell_commands(host),
         )
 
-    def _parser(self, host: str) -> PatternLogParser:
+    def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
         file = self._file
-        return PatternLogParser(
+        return create(
             host,
             self.names,
             self._pattern_set("patterns", file.log_patterns, host),

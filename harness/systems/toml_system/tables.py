@@ -187,8 +187,7 @@ class AssumedTable(msgspec.Struct, frozen=True):
     ports: tuple[Port, ...] = ()
     """The ports on which the members reach each other."""
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
-    data_dirs: dict[str, str] = msgspec.field(default_factory=dict)
-    """Both are by member.  A folder is an absolute path in its container."""
+    """By member, the port for clients."""
     group: str = ""
     """In a system with many leaders, the group that is judged."""
     events: Texts = ()

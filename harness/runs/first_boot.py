@@ -1,0 +1,249 @@
+"""Completes the description of a Compose file by booting its services once, without faults, in a lab of their own.
+
+    path = complete_file(Path("compose.yaml"), resources, progress)      # a temporary system file
+
+The model.  We read the services' logs until a cluster has elected (`harness.systems.compose.recognition`), and then
+inspect its servers.  The result goes into an ordinary system file, which each run copies.  So a rerun, a pack or a
+campaign's later runs need no first boot.
+
+The rules:
+
+1.  The result is remembered in the user's cache, by the services' configuration and the digests of their images.
+2.  A cluster that elected nobody is not remembered.  It may have been slow, and the run will say what is wrong.
+3.  A dry run boots and fetches nothing.  It takes what was last remembered, or else a guess.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import os
+import platform
+import shlex
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.schema import RunOp
+from onethrone.harness.common import files, signals, user_dirs
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.attach import AttachPlan
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
+from onethrone.harness.results import version
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.runs import attach, programs
+from onethrone.harness.runs.cluster import Cluster, open_cluster
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.names import nodes_of
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.compose import document, guess
+from onethrone.harness.systems.compose import system as compose
+from onethrone.harness.systems.compose.document import Recognized
+from onethrone.harness.systems.compose.file import Project
+from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
+from onethrone.harness.systems.images import sources as images
+from onethrone.harness.systems.services import WithServices
+from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.nemesis.kinds.backends import RESOLVER
+
+ELECTION_S = 120.0
+"""Maximum seconds to wait for a cluster of a known system."""
+QUIET_S = 30.0
+"""Seconds without a new line after which we stop waiting for a service that has shown no role."""
+UNKNOWN_S = 60.0
+"""Maximum seconds to wait for the first line of a known system."""
+LATE_S = 20.0
+"""Maximum seconds to wait for a service that may be a late member, once there is a leader."""
+PERIOD_S = 0.3
+"""Seconds between two reads of the logs."""
+READ_BYTES_MAX = 1 << 20
+"""Maximum number of bytes in one read."""
+REMEMBERED_MAX = 200
+"""Maximum number of results in the cache."""
+
+
+class _Remembered(msgspec.Struct, frozen=True):
+    digests: list[str]
+    keys: Recognized
+
+
+def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_run: bool = False) -> Path:
+    """A system file for this Compose file, or for this file that names one.  It lasts until `resources` is closed.
+
+    Raises UsageError, and HarnessError if the lab fails.
+    """
+    file = schema.read(path)
+    project = compose.project_of(file, path)
+    if not compose.needs_first_boot(file):
+        return path
+    compose.members_of(file, project)
+    memory = user_dirs.cache() / "first-boots" / f"{_fingerprint(file, project)}.json"
+    remembered = files.read_record(memory, _Remembered)
+    if dry_run and remembered is None:
+        return path
+    with progress.as_current():
+        digests = [] if dry_run else _digests(project)
+    if remembered is None or not (dry_run or remembered.digests == digests):
+        keys, is_settled = _boot(file, path, project, progress)
+        remembered = _Remembered(digests, keys)
+        if is_settled:
+            _remember(memory, remembered)
+    result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
+    result.write_bytes(document.completed(path, remembered.keys))
+    return result
+
+
+def _fingerprint(file: SystemFile, project: Project) -> str:
+    """Mounted files count by their sizes and times."""
+    mounted = [Path(one.source) for each in project.services.values() for one in each.container.volumes if one.source]
+    stats = []
+    with contextlib.suppress(OSError):  # the boot says what cannot be read
+        for top in mounted:
+            paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
+            stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
+    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
+    return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
+
+
+def _digests(project: Project) -> list[str]:
+    digests = []
+    for image in sorted({one.container.image for one in project.services.values()}):
+        with images.fetched(image, platform.machine()) as tree:
+            digests.append(tree.sha256)
+    return digests
+
+
+def _remember(memory: Path, remembered: _Remembered) -> None:
+    with contextlib.suppress(OSError):  # then the next run boots again
+        memory.parent.mkdir(parents=True, exist_ok=True)
+        files.write_atomically(memory, msgspec.json.encode(remembered))
+        for old in sorted(memory.parent.iterdir(), key=os.path.getmtime)[:-REMEMBERED_MAX]:
+            old.unlink()
+
+
+# ---- the boot --------------------------------------------------------------------------------------------------------
+
+
+def _boot(file: SystemFile, path: Path, project: Project, progress: Progress) -> tuple[Recognized, bool]:
+    """What the services show, and whether their cluster has elected."""
+    progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
+    members = compose.members_of(file, project)
+    plan = Plan(name=file.name, system=str(path), hosts=HostsPlan(make=f"lab:{len(members)}"))
+    formats = [each for each in compose.formats() if file.system in ("", each.name)]
+    with (
+        progress.working("the first boot", at_most_s=ELECTION_S + plan.time.start_s),
+        _deployed(plan, Progress(quiet=True)) as lab,
+    ):
+        logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
+        _watch(lab, logs, lambda: document.chosen_tier(file, logs), project, are_named=bool(file.members))
+        failed = [name for name in logs if lab.has_failed(name)]
+        tier = document.checked_tier(file, path, logs, failed)
+        names = [log.name for log in (*tier.voters, *tier.observers)]
+        servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
+        return document.recognized(tier, logs, servers), tier.is_settled and not failed
+
+
+@dataclasses.dataclass
+class _Lab:
+    """The services of a first boot.  `hosts` and `paths`, which are those of their logs, are by service."""
+
+    cluster: Cluster
+    deployment: Deployment
+    hosts: Mapping[str, str]
+    paths: Mapping[str, str]
+    offsets: dict[str, int] = dataclasses.field(default_factory=dict)
+
+    def new_lines(self, name: str) -> list[str]:
+        """The whole lines that a service has logged since the last call.  Raises HostError."""
+        host, offset = self.hosts[name], self.offsets.get(name, 0)
+        script = f"tail -c +{offset + 1} {shlex.quote(self.paths[name])} 2>/dev/null | head -c {READ_BYTES_MAX}"
+        data = self.cluster.remotes[host].run(script, idempotent=True).stdout
+        data = data[: data.rfind(b"\n") + 1] or data * (len(data) == READ_BYTES_MAX)
+        self.offsets[name] = offset + len(data)
+        return [line for line in data.decode(errors="replace").splitlines() if not line.startswith(PREFIX)]
+
+    def is_gone(self, name: str) -> bool:
+        return self.deployment.order.is_gone(self.hosts[name])
+
+    def has_failed(self, name: str) -> bool:
+        host = self.hosts[name]
+        return host in self.deployment.order.failed() or (host in self.cluster.servers and self.is_gone(name))
+
+    def server(self, name: str) -> RunningServer | str:
+        """The process that serves in a service's container, or why there is none."""
+        host = self.hosts[name]
+        found = attach.find_server(
+            self.cluster.remotes[host], self.cluster.privilege[host], AttachPlan(log=self.paths[name])
+        )
+        return found if isinstance(found, str) else dataclasses.replace(found, host=name)
+
+
+@contextlib.contextmanager
+def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
+    """All services, started as in a run.  Nothing that they report is kept."""
+    directory = f"{plan.hosts.directory}/first-boot"
+    with ExitStack() as stack:
+        cluster = stack.enter_context(open_cluster(plan, progress))
+        ensemble = ensemble_of(plan, nodes_of(cluster, directory))
+        system = system_of(plan, ensemble)
+        whole = WithServices(system, cluster.services)
+        installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
+        only_names = {host: {RESOLVER.name: own[RESOLVER.name]} for host, own in cluster.capabilities.items()}
+        cluster = dataclasses.replace(cluster, capabilities=only_names, programs=stack.enter_context(installed))
+        history = stack.enter_context(files.temporary_folder()) / "history.jsonl"
+        recorder = stack.enter_context(contextlib.closing(Recorder(history)))
+        run = msgspec.convert(
+            recorder.note("controller", "info", "run", run_value("", 0, system, ensemble)).value, RunOp
+        )
+        monitor = ClusterMonitor(recorder, cluster.servers, (), progress)
+        deployment = stack.enter_context(Deployment(plan, cluster, system, directory, run, monitor))
+        deployment.set_names(plan.time.start_s)
+        deployment.start_servers(plan.time.start_s)
+        deployment.init(plan.time.start_s)
+        specs = {host: whole.server(host) for host in cluster.remotes}
+        hosts = {spec.startup.name: host for host, spec in specs.items()}
+        yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
+
+
+def _watch(
+    lab: _Lab, logs: Mapping[str, ServiceLog], tier_now: Callable[[], Tier | None], project: Project, *, are_named: bool
+) -> None:
+    """Read the logs until the tier has elected and no other service may still join it, or until it is hopeless."""
+    began = last_line = time.monotonic()
+    settled: float | None = None
+    while True:
+        gone = set(filter(lab.is_gone, logs))
+        for log, lines in zip(logs.values(), signals.thread_map(lab.new_lines, logs), strict=True):
+            last_line = time.monotonic() if lines else last_line
+            for line in lines:
+                log.feed(line)
+        now, tier = time.monotonic(), tier_now()
+        is_known = any(log.format for log in logs.values())
+        if gone == logs.keys() or now - began > (ELECTION_S if is_known else UNKNOWN_S) or now - last_line > QUIET_S:
+            return
+        if tier and tier.is_settled:
+            settled = settled or now
+            if are_named or now - settled > LATE_S or not _may_join(tier, logs, project) - gone:
+                return
+        time.sleep(PERIOD_S)
+
+
+def _may_join(tier: Tier, logs: Mapping[str, ServiceLog], project: Project) -> set[str]:
+    """The services without a role that look like members, or that have begun to log like a known system."""
+    images = {project.services[name].container.image for name in tier.members}
+    likely = guess.members(project.services.values())
+    return {
+        name
+        for name, log in logs.items()
+        if log.role is None and (name in likely or log.format or project.services[name].container.image in images)
+    }

@@ -1,0 +1,154 @@
+"""Writes the system file that a Compose file stands for: complete after a first boot, or left for the user to fill in."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+import tomli_w
+
+from onethrone.harness import UsageError
+from onethrone.harness.common.toml import Document
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.compose import guess, known, recognition
+from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
+from onethrone.harness.systems.compose.system import members_of, project_of
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.toml_system import schema, sources
+from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
+from onethrone.nemesis.formatting import join_names
+
+TEMPLATE = Path(__file__).with_name("template.toml")
+
+
+class Recognized(msgspec.Struct, frozen=True):
+    """The keys that a first boot adds to a system file."""
+
+    members: list[str]
+    system: str
+    assumed: AssumedTable
+
+
+def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None:
+    """The tier that the file asks for, or else the best one.  None if the logs show none."""
+    if file.members:
+        return recognition.tier_of([logs[name] for name in file.members], logs.values())
+    return next(iter(recognition.tiers(logs)), None)
+
+
+def checked_tier(file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]) -> Tier:
+    """The tier to test, after a first boot in which these services have exited.  Raises UsageError."""
+    tier, is_bare = chosen_tier(file, logs), notation.is_compose_file(path)
+    describe = (
+        f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file" if is_bare else "Here,"
+    )
+    failures = [f"{name} exited: {exit_reason(logs[name].lines) or _sample(logs[name])}" for name in exited]
+    if tier is None or len(tier.voters) < guess.MEMBERS_MIN:
+        seen = [str(each) for each in recognition.tiers(logs)]
+        problem = f"a cluster needs {guess.MEMBERS_MIN} voters, and the logs show only {'; '.join(seen)}"
+        if not seen or file.members:
+            problem = "the services' logs show no election of a system that Onethrone knows"
+        samples = [f"{name} logs: {_sample(log)}" for name, log in logs.items() if name not in exited]
+        raise UsageError(
+            "\n".join([problem, *failures, *samples]),
+            where=_shown(path),
+            remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
+            + " But first see why a service exited." * bool(failures),
+        )
+    if len(tier.leaders) > 1 and not file.members:
+        raise UsageError(
+            f"{join_names(tier.leaders)} all lead, so they may be several clusters of {tier.format.title}",
+            where=_shown(path),
+            remedy=f"{describe} list the `members` of one cluster.",
+        )
+    if not (tier.format.standing_leader or tier.leaders or file.init):
+        raise UsageError(
+            f"{tier} elects a leader only for a failover, and a run begins with a leader",
+            where=_shown(path),
+            remedy=f"{describe} give `init` a command that forces a failover.",
+        )
+    return tier
+
+
+def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str, RunningServer | str]) -> Recognized:
+    """What to add to the file.  `servers` has the process of each of the tier's services, or why there is none."""
+    name, running = tier.format.name, {key: one for key, one in servers.items() if isinstance(one, RunningServer)}
+    lost = [f"{service} could not be inspected ({why})" for service, why in servers.items() if isinstance(why, str)]
+    assumed = known.unknown(lost[0]) if lost else known.inspect(name, running)
+    if not assumed.ports:
+        assumed = msgspec.structs.replace(assumed, ports=known.common_ports(running))
+    notes = [f"{log.name} only observes, so no fault hits it" for log in tier.observers]
+    notes += [
+        f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
+        for other in recognition.tiers(logs)
+        if len(other.voters) >= guess.MEMBERS_MIN and not set(other.members) & set(tier.members)
+    ]
+    group = next(filter(None, (log.group for log in tier.voters)), "")
+    return Recognized(
+        tier.members, name, msgspec.structs.replace(assumed, group=group, events=_events(tier), notes=tuple(notes))
+    )
+
+
+def _events(tier: Tier) -> tuple[str, ...]:
+    """A fault that waits for a line of the debug log, or for another layout, would never begin."""
+    if tier.format.name not in registry.names():
+        return ()
+    nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, guess.MEMBERS_MIN + 1)}
+    events = registry.create(tier.format.name, None, Ensemble(nodes)).server("n1").events
+    lines = [line for log in tier.voters for line in log.lines]
+    return tuple(
+        name
+        for name, event in events.items()
+        if all(any(all(text in line for text in texts) for line in lines) for texts in event)
+    )
+
+
+def _sample(log: ServiceLog) -> str:
+    return printable(sample_line(log.lines)) or "nothing"
+
+
+def _shown(path: Path) -> str:
+    return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else str(path)
+
+
+def completed(path: Path, keys: Recognized | None) -> bytes:
+    """The system file in `path` with these keys, and with absolute paths, so that it works in any folder."""
+    document = schema.read_document(path)
+    file = schema.parse(document, path)
+    added: Document = {"name": file.name, "compose": str(sources.find(path, file.compose))}
+    for table, key in (("files", "from"), ("programs", "upload")):
+        for name, entry in document.get(table, {}).items():
+            if isinstance(entry, dict) and key in entry:
+                entry[key] = str(file.files[name] if table == "files" else file.programs[name].upload)
+    added |= msgspec.json.decode(msgspec.json.encode(keys)) if keys else {}
+    heading = f"# The services of {Path(file.compose).name!r}. docs/compose.md describes these keys.\n"
+    try:
+        return (heading + tomli_w.dumps(document | added, multiline_strings=True)).encode()
+    except UnicodeEncodeError:
+        raise UsageError("its path must be text in UTF-8", where=repr(str(path))) from None
+
+
+def to_fill_in(compose: Path, path: Path) -> tuple[bytes, int]:
+    """The text of a system file for `path` that names this Compose file, and the number of its members.
+
+    No image is needed.  Raises UsageError.
+    """
+    file = schema.read(compose)
+    project = project_of(file, compose)
+    members = members_of(file, project)
+    values = {
+        "THIS_FILE": shlex.quote(path.name),
+        "THE_COMPOSE_FILE": json.dumps(os.path.relpath(compose.absolute(), path.absolute().parent)),
+        "THE_MEMBERS": json.dumps(members),
+        "THE_OTHERS": ", ".join(guess.in_order(project.services.keys() - members)) or "none",
+        "THE_HOSTS": f"lab:{len(members)}",
+    }
+    text = re.sub("|".join(values), lambda match: values[match[0]], TEMPLATE.read_text(encoding="utf-8"))
+    return text.encode(), len(members)

@@ -1,0 +1,347 @@
+"""The plug-in behind a system file with `compose`: `onethrone run --system compose.yaml`.
+
+The model.  It is a TOML system whose servers are the `members` of a Compose file, each in its container on a host of
+its own.  The file's other services run beside them.  Three layers describe it, and each overrides the one before:
+
+    the built-in system that `system` names      its words, its formulas for bounds, its clients and its status
+    the table [assumed]                          the members' real timeouts and ports, from a first boot
+    the file's own keys                          whatever you know better, such as one bound under [claims]
+
+The rules:
+
+1.  The members log at their default level, so no promise is judged that needs more.
+2.  Without known timeouts, a promise about time is only measured, unless the file claims it with a bound.
+3.  A system of the catalog brings its poll and its clients.  They run on the host, since an image may lack their tools.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.interface import Need
+from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Document, Problem
+from onethrone.harness.systems import attached, container_on_host, notation, registry, services
+from onethrone.harness.systems.compose import file as compose_file
+from onethrone.harness.systems.compose import guess
+from onethrone.harness.systems.compose.file import Project
+from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    Profile,
+    PromiseClaim,
+    ServerPort,
+    ServerSpec,
+    System,
+    SystemSettings,
+    Timing,
+    run_length_s,
+)
+from onethrone.harness.systems.log_formats import LogFormat
+from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.systems.toml_system import claims, placeholders, programs, schema, sources
+from onethrone.harness.systems.toml_system.log import PatternLogParser
+from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
+from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
+from onethrone.harness.workloads.interface import Connect
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
+
+BOOT_BOUND_S = 120.0
+"""The default of `boot_s`.  Nobody knows what an entrypoint does before it starts the server."""
+
+_OWN_START = (
+    *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
+    *("name", "boot_s", "settings", "shortest_timeouts", "as_store"),
+)
+"""The keys of a system of the catalog that are about servers which it starts itself."""
+_ON_HOST = "/proc/self/root/bin/sh -c "
+"""No image has this path, so the command stays on the host."""
+
+
+def load_class(path: Path) -> type[System]:
+    """Build the plug-in class for a Compose file, or for a file that names one.  Raises UsageError."""
+    written = schema.read_document(path)
+    own = schema.parse(written, path)
+    project = project_of(own, path)
+    document = _with_catalog(written, own)
+    file = schema.parse(document, path)
+
+    class FromFile(ComposeSystem):
+        __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
+        Settings = settings_class(file.name, file.settings, file.shortest_timeouts)
+
+        def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
+            values = msgspec.structs.asdict(settings)
+            configured = with_settings(file, partial(schema.parse, document, path), values)
+            super().__init__(configured, ensemble, project, document.keys())
+
+    return FromFile
+
+
+def project_of(file: SystemFile, path: Path) -> Project:
+    """The Compose file that the system file in `path` names, if the two fit together.  Raises UsageError."""
+    project = compose_file.read(sources.find(path, file.compose))
+    toml.refuse(path, list(_problems(file, project)))
+    return project
+
+
+def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
+    for name in file.members:
+        if name not in project.services:
+            yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
+    if 0 < len(file.members) < guess.MEMBERS_MIN:
+        yield Problem("", "members", f"needs at least {guess.MEMBERS_MIN} services, or no failure can be tolerated")
+    known = [each.name for each in formats()] if file.system else []
+    if file.system and file.system not in known:
+        yield Problem("", "system", f"needs one of {', '.join(known)}, not {file.system!r}")
+
+
+def members_of(file: SystemFile, project: Project) -> list[str]:
+    """The members that the file names, or else the likely ones.  Raises UsageError if there are too few services."""
+    every = project.services.values()
+    servers = guess.in_order(project.services.keys() - guess.jobs(every))
+    members = list(file.members) or guess.members(every) or servers
+    if len(members) < guess.MEMBERS_MIN:
+        raise UsageError(
+            f"an election needs at least {guess.MEMBERS_MIN} members, and there {'is' if len(members) == 1 else 'are'} "
+            f"only {plural(len(members), 'service')} that could be one",
+            where=file.compose,
+            remedy="Give the Compose file of a whole cluster.",
+        )
+    return members
+
+
+def needs_first_boot(file: SystemFile) -> bool:
+    """Whether the file leaves something to be found out from running members."""
+    return file.assumed is None and bool(file.system or not file.sources("leads"))
+
+
+def formats() -> list[LogFormat]:
+    """The formats that can be recognized: those of `import`, and the logs of the catalog's other systems."""
+    known = list(registry.log_formats())
+    others = [name for name in registry.names() if registry.in_catalog(name) and all(name != one.name for one in known)]
+    return [*known, *map(registry.log_format, others)]
+
+
+def _with_catalog(document: Document, file: SystemFile) -> Document:
+    """Rule 3: the document on top of its system's file in the catalog, if the members answer that file's poll."""
+    path = registry.file_of(file.system) if registry.in_catalog(file.system) else None
+    if path is None or file.assumed is None or file.assumed.no_bounds:
+        return document
+    base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
+    commands = [base["poll"]["command"], base["clients"]["command"], base.get("step_down", "")]
+    base["programs"] = {name: base["programs"][name] for name in programs.used_by(base["programs"], base["start"], [])}
+    base["files"] = {
+        name: {"from": str(path.parent / entry["from"])}
+        for name, entry in base["files"].items()
+        if isinstance(entry, dict)
+    }
+    base["poll"]["command"], base["clients"]["command"], base["step_down"] = (
+        command and _ON_HOST + shlex.quote(command) for command in commands
+    )
+    base = {key: value for key, value in base.items() if key not in _OWN_START}
+    tables = {
+        key: base[key] | own for key, own in document.items() if key in ("claims", "files", "programs") and key in base
+    }
+    return base | document | tables
+
+
+class ComposeSystem(TomlSystem):
+    """The services of a Compose file.  `given` are the keys that the system file has."""
+
+    def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
+        """Raises UsageError unless there is one host for each member."""
+        members = members_of(file, project)
+        if ensemble.nodes and len(ensemble.nodes) != len(members):
+            raise UsageError(
+                f"{Path(file.compose).name} has {len(members)} members ({join_names(members)}), and each needs one "
+                f"host, but there are {len(ensemble.nodes)}",
+                remedy=Message(
+                    "Leave out ", Option("hosts"), ", or give ", Option("hosts", f"lab:{len(members)}"), "."
+                ),
+            )
+        super().__init__(file, ensemble)
+        self._project, self._given, self._member_names = project, given, members
+        self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
+        self.names: MemberNames = MemberNames(self.names, self._members)
+        self._assumed = file.assumed or AssumedTable()
+        self._format = registry.log_format(file.system) if file.system else None
+        self._ensemble = Ensemble(ensemble.nodes)
+
+    def _built_in(self, host: str = "") -> System | None:
+        """The system in Python that the members are, with their timeouts, and with the port of one of them."""
+        name, assumed = self._file.system, self._assumed
+        if self._file.assumed is None or name not in registry.names() or registry.in_catalog(name):
+            return None
+        port = assumed.client_ports.get(self._members[host].name if host else self._member_names[0])
+        problems: list[Problem] = []
+        values = assumed.settings | ({"client_port": port} if port else {})
+        settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
+        toml.refuse(self._file.name, problems)
+        return registry.create(name, settings, self._ensemble)
+
+    # ---- the profile -------------------------------------------------------------------------------------------------
+
+    def profile(self) -> Profile:
+        file, own, built_in = self._file, super().profile(), self._built_in()
+        profile = self._on_top_of(built_in.profile(), own) if built_in else self._with_format(own)
+        profile = replace(profile, claims=self._claims(profile), timing=self._timing(profile.timing))
+        if built_in:
+            run_s = run_length_s(profile.claims, profile.timing.detect_s)
+            profile = replace(profile, timing=replace(profile.timing, run_s=run_s))
+        directory = next((node.directory for node in self._nodes.values()), "")
+        others = guess.in_order(self._project.services.keys() - self._member_names)
+        return replace(
+            profile,
+            name=file.name,
+            title=file.title or (self._format.title if self._format else file.name),
+            systems={host: one.name for host, one in self._members.items()},
+            assumptions=list(self._assumptions(profile)),
+            services=[services.from_compose(self._project.services[name], directory) for name in others],
+            fixed_hosts=len(self._member_names),
+        )
+
+    def _on_top_of(self, base: Profile, own: Profile) -> Profile:
+        """The built-in system's profile, with what the file says itself."""
+        assumed, has_own_clients = self._assumed, self._file.clients is not None
+        found = [ServerPort(port) for port in assumed.ports if "ports" not in self._given]
+        found += [ServerPort(port, peers=False) for port in sorted(set(assumed.client_ports.values()))]
+        return replace(
+            base,
+            features=replace(
+                own.features,
+                strict_epochs=base.features.strict_epochs,
+                survives_power_cut=own.features.survives_power_cut
+                if "survives_power_cut" in self._given
+                else base.features.survives_power_cut and bool(assumed.settings),
+            ),
+            known_limits=(*base.known_limits, *own.known_limits),
+            settings={key: value for key, value in base.settings.items() if key in assumed.settings} | {**own.settings},
+            ports=(*own.ports, *found),
+            clients=own.clients if has_own_clients else None if assumed.no_clients else base.clients,
+            client_port=base.default_port,
+            reports_from="the level and the layout of the members' logs",
+        )
+
+    def _with_format(self, own: Profile) -> Profile:
+        """Of a system that only has a log format, we know the words, and that its epochs have one leader each."""
+        ports = (*own.ports, *(ServerPort(port) for port in self._assumed.ports if "ports" not in self._given))
+        if self._format is None or self._file.sources("leads"):
+            return replace(own, ports=ports)
+        return replace(
+            own,
+            ports=ports,
+            claims=(*own.claims, PromiseClaim("unique-leader")),
+            words=self._format.words,
+            features=replace(own.features, standing_leader=self._format.standing_leader),
+            reports_from="the level and the layout of the members' logs",
+        )
+
+    def _claims(self, profile: Profile) -> list[PromiseClaim]:
+        """Rules 1 and 2."""
+        result: Iterable[PromiseClaim] = profile.claims
+        if self._format is not None:
+            lacking: set[Need] = {"disk", "internals", "votes"}
+            lacking.update([] if self._format.has_epochs else ["epochs"])
+            result = attached.only_reported(result, lacking, "the members' default log does not have the data for it")
+        if why := self._assumed.no_bounds:
+            result = attached.only_reported(result, {"standing leader"}, f"no bound is known: {why}")
+        if profile.clients is None:
+            result = attached.only_reported(result, {"clients"}, self._assumed.no_clients or "there are no [clients]")
+        by_name = {claim.promise: claim for claim in result}
+        by_name |= {name: claims.claim_of(self._file, name) for name in self._file.claims}
+        return [claim for name, claim in by_name.items() if catalog.claimed_as(name) == name]
+
+    def _timing(self, timing: Timing) -> Timing:
+        file = self._file
+        if "detect_s" in self._given:
+            timing = replace(timing, detect_s=file.detect_s, detection_s=None)
+        boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)
+        return replace(timing, boot_bound_s=boot_s)
+
+    def _assumptions(self, profile: Profile) -> Iterator[str]:
+        file, hosts = self._file, [f"{one.name} on {host}" for host, one in self._members.items()]
+        how = "" if file.members else " (a guess from their images and names; `members` in a system file sets them)"
+        yield f"the members are {join_names(hosts or self._member_names)}{how}"
+        if needs_first_boot(file):
+            yield "a run first boots the services, and finds the members, their system and its bounds in their logs"
+        elif self._format is not None:
+            timeouts = [
+                f"{key} = {value}"
+                for key, value in self._assumed.settings.items()
+                if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
+            ]
+            yield f"they are {self._format.title}" + f", with {join_names(timeouts)}" * bool(timeouts)
+            for claim in profile.claims:
+                if claim.kind == "within":
+                    yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"
+        if profile.clients is None and not needs_first_boot(file):
+            yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
+        yield from self._assumed.notes
+        yield from self._project.notes
+
+    # ---- the servers -------------------------------------------------------------------------------------------------
+
+    def server(self, host: str) -> ServerSpec:
+        one, own, file = self._members[host], super().server(host), self._file
+        server = replace(
+            own,
+            container=one.container,
+            aliases=(one.name, *one.aliases),
+            startup=services.startup_of(one),
+            data_dir=container_on_host.DATA_DIR,
+            user="",
+        )
+        if (built_in := self._built_in(host)) is None:
+            return server
+        base, assumed = built_in.server(host), self._assumed
+        prepare = () if assumed.no_clients or file.clients else base.prepare
+        unsupported = {kind: why for kind, why in own.unsupported_faults.items() if kind != "clock"}
+        return replace(
+            server,
+            command=replace(own.command, clock=base.command.clock, clock_backend=base.command.clock_backend),
+            files={
+                **own.files,
+                **{path: text for path, text in base.files.items() if prepare and path.endswith(".py")},
+            },
+            prepare=prepare,
+            client_port=assumed.client_ports.get(one.name, 0),
+            status=partial(self._status, host, base.status)
+            if base.status and one.name in assumed.client_ports
+            else None,
+            events={**{name: lines for name, lines in base.events.items() if name in assumed.events}, **own.events},
+            unsupported_faults=own.unsupported_faults if "skew_clock" in self._given else unsupported,
+        )
+
+    def _status(
+        self, host: str, ask: Callable[[Connect, float], Iterable[StateReport]], connect: Connect, deadline_s: float
+    ) -> list[StateReport]:
+        group = self._assumed.group or None
+        return [self.names.translated(state, host) for state in ask(connect, deadline_s) if state.group == group]
+
+    def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
+        if self._format is not None and not self._file.sources("leads"):
+            new_reader = partial(self._format.reader, self._members[host].name)
+            create = partial(MemberLogParser, new_reader, self._assumed.group)
+        return super()._parser(host, create)
+
+    def _configuration(self, host: str) -> dict[str, Any]:
+        return super()._configuration(host) | {"container": True}
+
+    def _unsupported_faults(self) -> Mapping[str, str]:
+        file = self._file
+        reasons = dict(super()._unsupported_faults())
+        if file.poll.command or file.clients:
+            reasons |= dict.fromkeys(("cut-clients", *TO_CLIENTS), "its commands' connections look like its clients'")
+        return reasons
