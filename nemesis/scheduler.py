@@ -363,7 +363,7 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
-        self_started &= KINDS[fault.kind].starts_on_host
+        self_started &= not KINDS[fault.kind].moves
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -427,6 +427,7 @@ class NemesisScheduler:
                 "began": {host: began_ns for began_ns, _, host in began},
                 "in_place_ms": round(took_ms, 3),
             }
+            details |= resolved.kind.verified_fields(resolved.fault.params, details["evidence"])
             if active.event is not None:
                 details["late_ms"] = round((max(answer.done for answer in answers.values()) - active.event[1]) / 1e6, 3)
             active.in_force = True

@@ -14,13 +14,14 @@ from typing import NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
+from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_of
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
-from onethrone.harness.runs.cluster import Cluster, connected
+from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
@@ -51,6 +52,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     Raises UsageError where a run would be refused for what is known by now.
     """
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
+    spec_with_services(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = locate_system(plan, directory, connect=not foreign)
     if fixed_schedule is not None:
@@ -98,7 +100,12 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
     if not (plan.attach.enabled and connect):
-        ensemble = ensemble_of(plan, {name: Node(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
+        has_names = spec.scheme == PROVISIONER.scheme
+        nodes = ensemble_of(plan).nodes.values()
+        ensemble = ensemble_of(
+            plan,
+            {node.host: Node(node.host, node.sid, "", directory, node.name if has_names else "") for node in nodes},
+        )
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
         addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
@@ -109,6 +116,9 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         yield f"{spec.text} is made on this machine, and removed at the end."
+    for service in () if plan.attach.enabled else system.profile().services:
+        what = f"the image {service.container.image}" if service.container else _one_line(service.argv)
+        yield f"One more host runs the service {service.startup.name}, which no fault hits: {what}"
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"

@@ -18,8 +18,10 @@ from dataclasses import replace
 from typing import Any, get_args
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.containers import Condition, Service
-from onethrone.harness.systems.interface import Command, Profile, ServerSpec, Startup, System
+from onethrone.harness.systems.containers import Condition, HealthCheck, Service, Volume, exec_command
+from onethrone.harness.systems.images import config
+from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
+from onethrone.harness.systems.program_cache import Tree
 from onethrone.harness.systems.reports import ServerReport
 
 LOG = "service.log"
@@ -66,6 +68,41 @@ def startup_of(one: Service) -> Startup:
 def from_compose(one: Service, directory: str) -> ServerSpec:
     """The entry of `Profile.services` for a Compose service that is no member."""
     return replace(service((), directory, startup_of(one)), container=one.container, aliases=(one.name, *one.aliases))
+
+
+def health_check(spec: ServerSpec, trees: Mapping[Program, Tree]) -> HealthCheck | None:
+    """A host's health check, with a command for the host.  `trees` are its programs.  Raises UnavailableProgram."""
+    container = spec.container
+    if spec.startup.healthcheck or container is None:
+        return spec.startup.healthcheck
+    images = (config.read(tree).config for program, tree in trees.items() if program.name == container.name)
+    check = container.healthcheck or next(map(_check_of, images), None)
+    return replace(check, test=exec_command(spec.command.cwd, check.test)) if check and check.test else None
+
+
+def _check_of(image: config.Config) -> HealthCheck:
+    own, usual = image.healthcheck or config.Healthcheck(), HealthCheck(test=())
+    kind, *words = own.test or ["NONE"]
+    return HealthCheck(
+        test={"CMD": words, "CMD-SHELL": [*(image.shell or ("/bin/sh", "-c")), *words]}.get(kind, ()),
+        interval_s=own.interval / 1e9 or usual.interval_s,
+        timeout_s=own.timeout / 1e9 or usual.timeout_s,
+        retries=own.retries or usual.retries,
+        start_period_s=own.start_period / 1e9,
+    )
+
+
+def shared_volumes(spec: ServerSpec) -> list[Volume]:
+    """The volumes that it has in common with other hosts.  No fault changes what is in them."""
+    return [volume for volume in (spec.container.volumes if spec.container else ()) if volume.name]
+
+
+def why_no_data_faults(spec: ServerSpec) -> str:
+    """Why faults of the disk and of data might miss a server's data; empty if there is no sign of that."""
+    written = [one for one in (spec.container.volumes if spec.container else ()) if not (one.read_only or one.tmpfs)]
+    if written and all(volume.name for volume in written):
+        return f"its data may be in {written[0].target}, which other services mount too; give it a volume of its own"
+    return ""
 
 
 def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> None:

@@ -95,6 +95,8 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
+        self.restarts_until = 0.0
+        """Until when it is started again after any exit of its own, on that clock."""
         self.health = Health(definition, notify) if definition.get("health") else None
         self._container = Container(definition.get("container"))
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
@@ -270,7 +272,8 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-        if (always_restarts and not requested) or details.keys() & {"permitted_by", "restarts"}:
+        comes_back = always_restarts or time.monotonic() < self.restarts_until
+        if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
 
     def _policy_restarts(self, code: int) -> bool:
@@ -296,7 +299,8 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
-        return self.definition.get("restart_s") is not None or any(map(self.definition.get, ("exits", "restart")))
+        by_design = any(map(self.definition.get, ("restart_s", "exits", "restart")))
+        return by_design or time.monotonic() < self.restarts_until
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""

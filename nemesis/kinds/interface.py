@@ -36,6 +36,7 @@ import msgspec
 
 from onethrone.nemesis.formatting import describe_links, describe_packets, join_names
 from onethrone.nemesis.kinds.backends import NFT, Backend
+from onethrone.nemesis.targets import ClusterView
 
 Params = dict[str, Any]
 Request = dict[str, Any]
@@ -46,6 +47,9 @@ POWER_COMMAND = "power-command"
 
 CONVERGED = "converged"
 """The condition that a fault or a recovery phase can wait for."""
+
+ENDLESS_S = 7 * 86_400.0
+"""The `for_s` of a fault that lasts until a test stops it.  No schedule is longer."""
 
 Effects = list[dict[str, Any]]
 
@@ -153,6 +157,7 @@ class Param(NamedTuple):
         optional: Whether a fault may leave it out.
         text: If it is free text, a regular expression that all of it must match.
         whole: Whether it is a whole number that names something, such as a port.  The shrinker does not round it.
+        target: Whether it is a target of `nemesis.targets`: the servers that the grudge lists for each host.
     """
 
     doc: str
@@ -162,6 +167,7 @@ class Param(NamedTuple):
     optional: bool = False
     text: str = ""
     whole: bool = False
+    target: bool = False
 
 
 PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
@@ -254,8 +260,8 @@ class Kind:
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
 
-    starts_on_host: ClassVar[bool] = True
-    """Whether a host that sees the event of a trigger can start it alone.  Otherwise the controller starts it then."""
+    moves: ClassVar[bool] = False
+    """Whether its hosts get other addresses.  That takes all hosts, so none can start it alone at a trigger."""
 
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
@@ -275,6 +281,11 @@ class Kind:
     def templates(self) -> tuple[FaultTemplate, ...]:
         """All its templates."""
         return self.deposing + self.others + self.permanent + self.long + self.restarting + self.alone
+
+    @property
+    def target_param(self) -> str:
+        """The name of its parameter that is a target; empty if it has none."""
+        return next((name for name, param in self.params.items() if param.target), "")
 
     @property
     def needs(self) -> str:
@@ -385,6 +396,10 @@ class Kind:
         """
         return {}
 
+    def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """Like `history_fields`, for the `ok` of its start.  `evidence` is what each host has read back."""
+        return {}
+
     def requests(
         self,
         fault: Fault,
@@ -404,6 +419,21 @@ class Kind:
             One request for each host that has to act, by its name.
         """
         raise NotImplementedError
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """The hosts that a kind without a shape hits, and its grudge.  By default, its targets and `grudge`.
+
+        Args:
+            params: The fault's parameters.
+            hosts: The hosts that its targets mean now.
+            view: What is known of the ensemble.
+            rng: The source of the fault's choices.
+        """
+        return hosts, self.grudge(
+            hosts, [host for host in view.servers if host not in view.candidates], view.candidates
+        )
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         """The links that a kind without a shape cuts as well.

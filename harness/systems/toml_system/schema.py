@@ -29,7 +29,7 @@ from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
-from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
+from onethrone.harness.systems.toml_system import claims, images, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
@@ -78,6 +78,8 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         events=decode_events(system.events, problems),
         claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
     )
+    if images.image_of(system.programs) and "user" not in document:
+        system = msgspec.structs.replace(system, user="")
     problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)
     return system
@@ -185,15 +187,16 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
+    yield from images.problems(system.programs, system.log_files)
     if "compose" in document:
         yield from _compose_problems(system, document)
     elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
         yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
-    elif "start" not in document:
+    elif "start" not in document and not images.image_of(system.programs):
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    elif isinstance(document["start"], str) and not system.start.strip():
+    elif isinstance(document.get("start"), str) and not system.start.strip():
         yield Problem("", "start", "is empty; it needs the command that runs a server")
-    if not re.search(r"(?<!\$)\{(host|sid|index|address)\}", system.id):
+    if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
@@ -222,6 +225,8 @@ def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
+    if system.data_dir.startswith("/") and (system.compose or images.image_of(system.programs)):
+        return
     if system.survives_power_cut and not (system.data_dir or system.compose):
         yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
