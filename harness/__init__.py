@@ -21,6 +21,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from onethrone.harness.common.masking import masked
+
 LINE_MAX = 1000
 """Maximum number of characters in a line of an error."""
 HEAD = 400
@@ -28,8 +30,8 @@ HEAD = 400
 
 
 def _printable(text: str) -> str:
-    """Replace surrogates, which come from paths that are not UTF-8, and shorten lines, which may quote megabytes."""
-    lines = re.sub("[\ud800-\udfff]", "\ufffd", text).split("\n")
+    """Mask secrets, replace the surrogates of paths that are not UTF-8, and shorten lines, which may quote megabytes."""
+    lines = re.sub("[\ud800-\udfff]", "\ufffd", masked(text)).split("\n")
     return "\n".join(line if len(line) <= LINE_MAX else f"{line[:HEAD]} ... {line[-HEAD:]}" for line in lines)
 
 
@@ -43,7 +45,7 @@ def describe_unexpected(error: BaseException) -> str:
         Its type and message.  If it has no message, the function that raised it.
     """
     if str(error):
-        return f"{type(error).__name__}: {error}"
+        return masked(f"{type(error).__name__}: {error}")
     message = "a deadline passed" if isinstance(error, TimeoutError) else "it gives no reason"
     traceback = error.__traceback__
     while traceback is not None and traceback.tb_next is not None:

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from onethrone.harness import Text
 from onethrone.harness.common.embedding import is_embedded
+from onethrone.harness.common.masking import masked
 from onethrone.harness.common.terminal import plain, printable
 
 if TYPE_CHECKING:
@@ -170,7 +171,7 @@ class Progress:
 
     def log(self, text: Text) -> None:
         """Prints a line that stays."""
-        text = str(text)
+        text = masked(str(text))
         LOG.info("%s", text)
         if self.quiet:
             return
@@ -319,6 +320,9 @@ def _create_bar(terminal: TextIO, total: int | None) -> rich.progress.Progress:
 
 
 class _Handler(logging.FileHandler):
+    def format(self, record: logging.LogRecord) -> str:
+        return masked(super().format(record))
+
     def handleError(self, record: logging.LogRecord) -> None:
         """A log that cannot be written (the disk is full) is no reason to print tracebacks: the history says so."""
 

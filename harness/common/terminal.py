@@ -6,6 +6,7 @@ direction of writing.  The rules:
 1.  `EscapingStream` replaces both streams while a command runs, so nothing that is printed bypasses it.  It writes such
     characters as `\\u001b`, as JSON does.  Code that draws with escape sequences of its own writes to `plain(stream)`,
     and escapes what it quotes with `printable`.
+    It also masks secrets (`masking`).
 2.  A stream that cannot be written to raises `OutputLost`, which names the stream.  It has no `errno`, so that a reader
     who went away is not mistaken for a pipe that broke elsewhere in the program.
 
@@ -19,6 +20,8 @@ import contextlib
 import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, TextIO, cast
+
+from onethrone.harness.common.masking import masked
 
 _HARMLESS = "\n\t"
 """Characters that move the cursor, and do no harm."""
@@ -58,7 +61,7 @@ class EscapingStream:
         self._name = name
 
     def write(self, text: str) -> int:
-        escaped = printable(text)
+        escaped = printable(masked(text))
         codec = self.plain.encoding or "utf-8"
         try:
             self.plain.write(escaped.encode(codec, "backslashreplace").decode(codec))

@@ -26,6 +26,7 @@ import msgspec
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
 from onethrone.harness import HarnessError, Message, Option
+from onethrone.harness.common import masking
 from onethrone.harness.results import log_index
 
 NOTE_MAX = 2000
@@ -64,6 +65,7 @@ class Recorder(Writer):
 
     def append(self, process: int | str, type: OpType, f: str, value: Any = None, *, time: int, **fields: Any) -> Op:
         """One op.  Raises HarnessError when it cannot be written, now or since an earlier one could not."""
+        value, fields = masking.masked_value(value), masking.masked_value(fields)
         try:
             with self._append_lock:
                 self._ended = self._ended or (process == "controller" and f == "end")

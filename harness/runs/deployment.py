@@ -26,7 +26,7 @@ from typing import Any
 from onethrone.checker import synonyms
 from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected
-from onethrone.harness.common import signals
+from onethrone.harness.common import masking, signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
 from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
@@ -482,13 +482,15 @@ class Deployment:
         if stream == HEARTBEATS:
             self._monitor.saw_act(host)
         else:
-            self.intake.on_lines(host, lines)
+            self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
             release = self._release_on[host] = self._releases[event["version"]]
             self.intake.parsers[host] = release.system.server(host).parser()
         else:
+            if lines := event.get("last_lines"):
+                event = event | {"last_lines": list(map(masking.masked, lines))}
             self.intake.on_event(host, event)
 
     # ---- the servers' files ------------------------------------------------------------------------------------------
@@ -522,7 +524,8 @@ class Deployment:
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote(self.intake.parsers[host].path)
-        return self._folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true').splitlines()
+        tail = self._folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true')
+        return masking.masked(tail).splitlines()
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
         """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
@@ -552,6 +555,8 @@ class Deployment:
             raise
         except Exception as error:  # noqa: BLE001 - a plug-in's parser, on files that may hold anything
             self._monitor.log(f"the servers' data cannot be inspected: {describe_unexpected(error)}")
+        finally:
+            masking.mask_files(path for folder in data_dirs.values() for path in folder.rglob("*"))
 
     def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
         """Fetch every host's logs and journal into its folder.  Returns what could not be fetched, and why."""
@@ -568,6 +573,8 @@ class Deployment:
                     )
                 except UNREACHABLE as error:
                     problems.append(f"{log} of {host} could not be fetched: {error}")
+                finally:
+                    masking.mask_files([folders[host] / log])
 
         failures = self._on_each_host(fetch, raises=False)
         return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]

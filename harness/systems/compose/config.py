@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.common.masking import Mask
 from onethrone.harness.systems.compose import secrets
 
 DEADLINE_S = 60
@@ -105,5 +106,5 @@ def _error(path: Path, output: str, variables: Mapping[str, str]) -> UsageError:
         return UsageError("it is too large for Compose to read, or names a file that is", where=str(path))
     text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
     text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
-    hidden = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, set())}
-    return UsageError(f"Compose rejects it: {secrets.Mask(hidden).text(text)[:2000]}", where=str(path))
+    mask = Mask(value for name, value in variables.items() if not secrets.is_harmless(name, value, ()))
+    return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path))

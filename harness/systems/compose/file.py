@@ -1,10 +1,18 @@
-"""Reads a Compose file into services, or refuses it with all of its problems at once."""
+"""Reads a Compose file into services, or refuses it with all of its problems at once.
+
+    compose.yaml  --config-->  checked (`keys`, `mounts`)  -->  without secrets: a `Copy`  --with secrets-->  `Project`
+    a run's copy  ---------------------------------------------------^
+
+So a run and its repetition get their services from the same document.  A copy takes each secret from the command that
+started this one, or else from the environment, or else from the original, if that is still there.
+"""
 
 from __future__ import annotations
 
 import atexit
 import contextlib
 import functools
+import json
 import os
 import re
 import stat
@@ -16,14 +24,21 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
-from onethrone.harness.systems.compose import config, keys, model, mounts, secrets
+from onethrone.harness.common import files, masking
+from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
+from onethrone.harness.systems.compose.copies import Copy, Header
 from onethrone.harness.systems.compose.keys import Finding, Rule
 from onethrone.harness.systems.compose.model import Content, Model
 from onethrone.harness.systems.containers import Service
 
 SUFFIXES = (".yaml", ".yml")
+INHERITED = "ONETHRONE_COMPOSE_SECRETS"
+"""The variable in which a command hands secrets to its children: JSON, by the path of the original."""
+SECRET_BYTES_MAX = 64 << 10
+"""Maximum size of a file of `secrets` that a variable can stand for."""
+_DNS_NAME = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,12 +50,14 @@ class Project:
         services: One for each container.  The replicas of `db` are `db-1`, `db-2` and so on, each with the alias `db`.
         notes: What was ignored or assumed, one sentence each, for the user to see.
         secrets: The values that must not be written down, by the variables that stand for them.
+        copy: What a run's folder gets.
     """
 
     name: str
     services: Mapping[str, Service] = field(repr=False)
-    notes: Sequence[str] = ()
-    secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    notes: Sequence[str]
+    secrets: Mapping[str, str] = field(repr=False)
+    copy: Copy = field(repr=False)
 
 
 def is_compose_file(path: str | Path) -> bool:
@@ -48,20 +65,204 @@ def is_compose_file(path: str | Path) -> bool:
     return str(path).lower().endswith(SUFFIXES)
 
 
-@functools.lru_cache(maxsize=16)
 def read(path: Path) -> Project:
-    """Read a Compose file.  Raises UsageError."""
-    path = Path(os.path.abspath(path))
+    """Read a Compose file, or a run's copy of one.  Its secrets are masked from now on.  Raises UsageError.
+
+    The result is cached until the file or the environment changes.
+    """
+    try:
+        changed_ns = path.stat().st_mtime_ns
+    except (OSError, ValueError) as error:
+        raise UsageError(f"it cannot be read: {getattr(error, 'strerror', error)}", where=str(path)) from None
+    return _read(Path(os.path.abspath(path)), changed_ns, frozenset(os.environ.items()))
+
+
+def hand_down(project: Project) -> None:
+    """Let the children of this process read copies of the project, whatever becomes of the original."""
+    if project.secrets:
+        os.environ[INHERITED] = json.dumps(_inherited() | {project.copy.header.origin: project.secrets})
+
+
+def _inherited() -> dict[str, dict[str, str]]:
+    try:
+        return msgspec.json.decode(os.environ.get(INHERITED, "{}"), type=dict[str, dict[str, str]])
+    except msgspec.DecodeError:
+        return {}
+
+
+@functools.lru_cache(maxsize=16)
+def _read(path: Path, *_: object) -> Project:
+    if saved := copies.read(path):
+        values = _secrets_for(saved.header, path)
+        masking.hide(secrets.telling(values, saved.document))
+        whole = _checked(secrets.filled(saved.document, values), path, saved)
+    else:
+        saved, values, whole = _read_original(path)
+    locate = functools.cache(functools.partial(_locate, saved, is_original=saved.header.origin == str(path)))
+    try:
+        services = model.services(whole, saved.header.origin, locate)
+    except OSError as error:
+        raise UsageError(f"the files that it mounts cannot be made: {error.strerror}", where=str(path)) from None
+    return Project(name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved)
+
+
+# ---- the original ----------------------------------------------------------------------------------------------------
+
+
+def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
     loaded = config.load(path)
-    findings = keys.findings(loaded.model)
-    problems = [finding for finding in findings if finding.rule.treatment == "refused"]
-    if problems:
-        raise UsageError("\n".join(f"{path}: {problem}" for problem in problems))
-    document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
     separator = secrets.Separator(loaded.written, loaded.variables)
+    masking.hide(secrets.telling(separator.variables, loaded.written))
+    _checked(secrets.filled(loaded.model, {}), path)
+    document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
     document["services"] = {name: separator.service(name, each) for name, each in document["services"].items()}
+    for key in {"secrets", "configs"} & document.keys():
+        document[key] = {name: _content(key, name, each, separator, loaded) for name, each in document[key].items()}
+    hidden = secrets.telling(separator.values, loaded.written)
+    masking.hide(hidden)
     whole = msgspec.convert(secrets.filled(document, separator.values), Model)
-    services = model.services(whole, str(path), lambda content: (content.file, os.path.isdir(content.file)))
-    return Project(
-        name=whole.name, services=services, notes=[*loaded.notes, *keys.notes(findings)], secrets=separator.values
+    trees = {
+        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), hidden)
+        for name in whole.services
+        for key, _, content in whole.mounts_of(name)
+        if content.file
+    }
+    small = {source: tree for source, tree in trees.items() if tree and copies.fits(source, tree)}
+    _refuse(path, list(_address_problems(whole, small)))
+    header = Header(
+        origin=str(path),
+        notes=[*loaded.notes, *_assumptions(whole, loaded.written), *keys.notes(keys.findings(loaded.model))],
+        variables=list(separator.values),
+        mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
+        left_out=[source for source in trees if source not in small],
     )
+    return Copy(document, header, small), separator.values, whole
+
+
+def _content(
+    key: str, name: str, entry: dict[str, str], separator: secrets.Separator, loaded: config.Config
+) -> dict[str, str]:
+    """An entry of `secrets` or `configs`, with a placeholder for what is secret in it."""
+    if variable := entry.get("environment"):
+        return {"content": separator.add(variable, loaded.variables.get(variable, ""))}
+    if "content" in entry:
+        return {"content": separator.content(name, entry["content"])}
+    with contextlib.suppress(OSError, UnicodeDecodeError):  # then it stays a file, which does not travel
+        if key == "secrets":
+            text = files.read(Path(secrets.filled(entry.get("file", ""), {})), SECRET_BYTES_MAX).decode()
+            return entry if "\0" in text else {"content": separator.add(name.upper(), text)}
+    return entry
+
+
+def _assumptions(whole: Model, written: Mapping[str, Any]) -> Iterator[str]:
+    if idle := [name for name in written.get("services", ()) if name not in whole.services]:
+        yield f"no active profile has {join_with_and(idle)}; COMPOSE_PROFILES selects profiles"
+    if len({frozenset(entry.networks) for entry in whole.services.values()}) > 1:
+        yield "all services are on one network, so they can reach more than their `networks` allow"
+    for name, entry in whole.services.items():
+        if entry.healthcheck and not (entry.healthcheck.test or entry.healthcheck.disable):
+            yield f"`healthcheck` of {name} is ignored: it has no `test`, so the image's check keeps its own times"
+    if built := dict.fromkeys(whole.image_of(name) for name, entry in whole.services.items() if entry.build):
+        yield f"nothing is built: {join_with_and(list(built))} must exist already"
+
+
+# ---- refusals --------------------------------------------------------------------------------------------------------
+
+
+def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) -> Model:
+    """Raises UsageError with all that is refused."""
+    try:
+        whole = msgspec.convert(resolved, Model, strict=False)
+    except msgspec.ValidationError as error:
+        raise UsageError(f"Onethrone cannot use this value: {error}", where=str(path)) from None
+    refused = [finding for finding in keys.findings(resolved) if finding.rule.treatment == "refused"]
+    _refuse(path, [*refused, *_mount_problems(whole, saved), *_name_problems(whole)])
+    containers = [own for name in whole.services for own in whole.containers_of(name)]
+    if not 0 < len(containers) <= model.SERVICES_MAX:
+        remedy = "" if containers else "If its services have `profiles`, set COMPOSE_PROFILES."
+        problem = f"it has {len(containers)} containers to run, and a lab takes 1 to {model.SERVICES_MAX}"
+        raise UsageError(problem, where=str(path), remedy=remedy)
+    if "\\u0000" in json.dumps(resolved).replace("\\\\", ""):
+        raise UsageError("it contains a null character, which no command or path can", where=str(path))
+    return whole
+
+
+def _refuse(path: Path, problems: Sequence[Finding]) -> None:
+    if problems:
+        raise UsageError("\n".join(f"{path}: {problem}" for problem in dict.fromkeys(problems)))
+
+
+def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[Finding]:
+    for name in whole.services:
+        for key, mount, content in whole.mounts_of(name):
+            source, reason, remedy = content.file, "", "Remove it, or mount only the files that the service needs."
+            if model.target_of(mount) == "/" or Path(model.target_of(mount)).is_relative_to("/proc"):
+                source, reason, remedy = mount.target, "nothing can be mounted there", "Choose another path."
+            elif not source or "\0" in source or (saved and source in saved.trees):
+                continue
+            elif not (reason := mounts.refusal(source)) and not os.path.exists(source):
+                if saved:
+                    reason, remedy = "the run has no copy of it", "Put it there, or correct its path in this file."
+                elif key != "volumes" or os.path.islink(source):
+                    reason, remedy = "there is no such file", "Create it."
+            if reason:
+                yield Finding(f"service {name}", f"{key}: {source}", Rule("refused", reason, remedy))
+
+
+def _name_problems(whole: Model) -> Iterator[Finding]:
+    for name in whole.services:
+        for alias in dict.fromkeys(filter(None, whole.aliases_of(name, 1))):
+            if not _DNS_NAME.fullmatch(alias):
+                rule = Rule("refused", "it is not a valid host name", "Use only letters, digits, dots and hyphens.")
+                yield Finding(f"service {name}", f"the name {alias!r}", rule)
+        for own in set(whole.containers_of(name)) & whole.services.keys() - {name}:
+            yield Finding(f"service {own}", "", Rule("refused", f"a replica of {name} has this name", "Rename it."))
+
+
+def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[Finding]:
+    """A static address does no harm as long as nothing uses it."""
+    used = [(each.entrypoint, each.command, each.environment, each.healthcheck) for each in whole.services.values()]
+    text = b"\n".join(
+        [msgspec.json.encode([used, whole.configs]), *(file.content for t in trees.values() for file in t.values())]
+    )
+    for name, entry in whole.services.items():
+        for address in entry.addresses:
+            if re.search(rb"(?<![\d.])%s(?!\d)" % re.escape(address.encode()), text):
+                reason = "a command, a variable or a mounted file relies on it, but the lab chooses all addresses"
+                rule = Rule("refused", reason, f"Write the name {name} there, or 0.0.0.0 where a server listens.")
+                yield Finding(f"service {name}", f"networks: the static address {address}", rule)
+
+
+# ---- what a project needs of this machine ----------------------------------------------------------------------------
+
+
+def _secrets_for(header: Header, path: Path) -> dict[str, str]:
+    known = dict(os.environ) | _inherited().get(header.origin, {})
+    if not known.keys() >= set(header.variables) and os.path.isfile(header.origin):
+        with contextlib.suppress(UsageError):
+            known = _read_original(Path(header.origin))[1] | known
+    if missing := [name for name in header.variables if name not in known]:
+        raise UsageError(
+            f"a run keeps no secrets, and this one needs {join_with_and(missing)}",
+            where=str(path),
+            remedy="Set each in your environment. This file shows where it is used.",
+        )
+    return {name: known[name] for name in header.variables}
+
+
+def _locate(saved: Copy, content: Content, *, is_original: bool) -> tuple[str, bool]:
+    """Where some content is on this machine, and whether it is a folder.  Raises OSError."""
+    if content.file and (content.file not in saved.trees or (is_original and os.path.exists(content.file))):
+        return content.file, os.path.isdir(content.file)
+    tree = saved.trees.get(content.file) or {".": mounts.File(stat.S_IFREG | 0o444, os.fsencode(content.content))}
+    path = Path(tempfile.mkdtemp(dir=_private_folder())) / (Path(content.file).name.strip(".") or "content")
+    mounts.write(tree, path)
+    return str(path), path.is_dir()
+
+
+@functools.cache
+def _private_folder() -> Path:
+    """A folder that only this user can enter, and that lasts as long as this process."""
+    stack = contextlib.ExitStack()
+    atexit.register(stack.close)
+    return stack.enter_context(files.temporary_folder())

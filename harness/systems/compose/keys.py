@@ -73,7 +73,7 @@ TABLE: tuple[tuple[str, Rule], ...] = (
     ),
     ("deploy.mode", Rule("noted", "the service runs once, unless it has replicas")),
     ("dns dns_opt dns_search", Rule("noted", "containers use the lab's resolver")),
-    ("extra_hosts external_links", Rule("noted", "only the names of services resolve, and nothing else is in reach")),
+    ("extra_hosts external_links", Rule("noted", "only names that stand for services resolve")),
     (
         "networks.ipv4_address networks.ipv6_address networks.link_local_ips networks.mac_address mac_address "
         "networks.interface_name",

@@ -8,7 +8,7 @@ import posixpath
 import re
 import shlex
 from collections.abc import Callable, Iterator
-from typing import Annotated, Literal
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, field
@@ -21,7 +21,7 @@ _UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-
 _POLICIES = {"none": "no", "any": "always"}
 
 Name = Annotated[str, Meta(pattern=r"^\w[\w.-]{0,199}\Z")]
-Count = Annotated[int, Meta(ge=0, le=SERVICES_MAX)]
+Count = Annotated[int, Meta(ge=0, le=10_000)]
 
 
 class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -29,7 +29,7 @@ class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Mount(_Table, frozen=True):
-    type: Literal["bind", "volume", "tmpfs"]
+    type: str
     target: str
     source: str = ""
     read_only: bool = False
@@ -106,6 +106,7 @@ class Entry(_Table, frozen=True):
     domainname: str = ""
     container_name: str = ""
     links: list[str] = field(default_factory=list)
+    extra_hosts: list[str] = field(default_factory=list)
     networks: dict[str, _Network | None] = field(default_factory=dict)
     ports: list[_Port] = field(default_factory=list)
     expose: list[str] = field(default_factory=list)
@@ -125,6 +126,12 @@ class Entry(_Table, frozen=True):
     def replicas(self) -> int:
         return self.deploy.replicas if self.scale is None else self.scale
 
+    @property
+    def addresses(self) -> list[str]:
+        """Its static addresses."""
+        networks = filter(None, self.networks.values())
+        return [address for each in networks for address in (each.ipv4_address, each.ipv6_address) if address]
+
 
 class Model(_Table, frozen=True):
     """A whole project."""
@@ -142,6 +149,19 @@ class Model(_Table, frozen=True):
         """The names of its replicas.  A single one has the name of the service."""
         count = self.services[service].replicas if service in self.services else 0
         return [service] if count == 1 else [f"{service}-{number}" for number in range(1, count + 1)]
+
+    def aliases_of(self, service: str, number: int) -> Iterator[str]:
+        """The names under which Docker would know this replica.  Some may be empty."""
+        entry = self.services[service]
+        yield from (service, entry.container_name or f"{self.name}-{service}-{number}", entry.hostname)
+        if entry.hostname and entry.domainname:
+            yield f"{entry.hostname}.{entry.domainname}"
+        for network in filter(None, entry.networks.values()):
+            yield from network.aliases
+        for other in self.services.values():
+            links, hosts = [link.partition(":") for link in other.links], [h.partition("=") for h in other.extra_hosts]
+            yield from (alias for target, _, alias in links if target == service)
+            yield from (alias for alias, _, address in hosts if address in entry.addresses)
 
     def mounts_of(self, service: str) -> Iterator[tuple[str, Mount, Content]]:
         """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
@@ -170,7 +190,7 @@ def services(model: Model, path: str, locate: Callable[[Content], tuple[str, boo
         own: Service(
             name=own,
             container=_container(model, name, volumes[name], path),
-            aliases=tuple(alias for alias in dict.fromkeys(_aliases(model, name, number)) if alias and alias != own),
+            aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             depends_on={
                 replica: dependency.condition
@@ -215,11 +235,12 @@ def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dic
     volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
     for name, mount, content in mounts:
         source, is_folder = locate(content) if mount.type == "bind" else ("", True)
-        label = f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}" if source else mount.source
+        is_plain = not source and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)
+        label = mount.source if is_plain else f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}"
         is_shared = is_folder and mount.source in written and uses[mount.source] > 1
         volumes[name].append(
             Volume(
-                target=posixpath.normpath("/" + mount.target.lstrip("/")),
+                target=target_of(mount),
                 source=source,
                 name=label * is_shared,
                 read_only=mount.read_only,
@@ -229,16 +250,9 @@ def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dic
     return volumes
 
 
-def _aliases(model: Model, name: str, number: int) -> Iterator[str]:
-    """The names under which Docker's resolver would know this replica."""
-    entry = model.services[name]
-    yield from (name, entry.container_name or f"{model.name}-{name}-{number}", entry.hostname)
-    if entry.hostname and entry.domainname:
-        yield f"{entry.hostname}.{entry.domainname}"
-    for network in filter(None, entry.networks.values()):
-        yield from network.aliases
-    links = (link.partition(":") for other in model.services.values() for link in other.links)
-    yield from (alias for target, _, alias in links if target == name)
+def target_of(mount: Mount) -> str:
+    """Its absolute path in the container."""
+    return posixpath.normpath("/" + mount.target.lstrip("/"))
 
 
 def _ports(entry: Entry) -> Iterator[int]:

@@ -20,14 +20,15 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from onethrone.harness.common.masking import Mask as Mask  # noqa: PLC0414
-
-_SECRET_NAME = re.compile(
-    r"secret|pass(?!ive)|pwd?(?![a-z])(?<!^pwd)|token|key|cred|auth(?!or)|salt|cookie|priv|(?<![a-z])pin", re.I
-)
-_SETTING_NAME = re.compile(r"(^|_)(name|version|tag|level|mode|state|timeout|interval|hosts?|dir|home|pwd|path)$", re.I)
+_SECRET_NAME = re.compile(r"secret|pass|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I)
+_SETTING_NAME = re.compile(r"(^|_)(name|version|tag|level|mode|state|timeout|interval|hosts?|dir|home|path)$|^pwd$", re.I)
 _SWITCH = re.compile(r"true|false|yes|no|on|off|none|[01]?", re.I)
-_PLAIN_WORD = re.compile(r"v?\d{1,5}(ms|[smhkg]b?)?|https?|tcp|localhost|true|false|yes|no|on|off|new", re.I)
+_PLAIN_WORD = re.compile(
+    r"v?\d{1,5}(ms|[smhkg]b?)?|https?|tcp|localhost|true|false|yes|no|on|off|new|existing|debug|info|warn|error"
+    r"|leader|follower|candidate|primary|secondary|master|replica|standby|server|controller|broker|cluster|raft|term",
+    re.I,
+)
+"""Masking one of these in a log could hide who leads."""
 _WORD = re.compile(r"[^\W_]+")
 _REFERENCE = re.compile(r"\$\$|\$\{?(\w+)")
 _PLACEHOLDER = re.compile(r"\$\$|\$\{(\w+)\}")
@@ -42,6 +43,12 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
     if _SECRET_NAME.search(name):
         return False
     return _is_known(value, words) or bool(_SETTING_NAME.search(name) and re.fullmatch(r"[\w./:,+-]*", value))
+
+
+def telling(values: Mapping[str, str], document: Any) -> list[str]:
+    """The secrets that are worth masking.  The password `postgres` is in every line of that server's log anyway."""
+    words = _words(document)
+    return [value for value in values.values() if value not in words and not (value.isalpha() and _is_known(value, ()))]
 
 
 def _is_known(value: str, words: Collection[str]) -> bool:
@@ -75,7 +82,9 @@ def filled(document: Any, values: Mapping[str, str]) -> Any:
 
 
 class Separator:
-    """Takes the secrets out of a project.  `values` collects them by name.
+    """Takes the secrets out of a project.
+
+    `variables` has the secret ones that the files refer to, and `values` collects all that got a placeholder.
 
     Args:
         written: The project before variables were filled in.
@@ -84,22 +93,22 @@ class Separator:
 
     def __init__(self, written: Mapping[str, Any], variables: Mapping[str, str]) -> None:
         self.values: dict[str, str] = {}
-        self._written = written
+        self._written, self._environment = written, variables
         self._words = _words(written) | {"CMD", "SHELL"}
         places = _references([each.get(key) for each in written.get("services", {}).values() for key in _PLACES])
-        self._hidden: dict[str, str] = {}
+        self.variables: dict[str, str] = {}
         for name in filter(variables.__contains__, _references(written)):
             value = variables[name]
             if is_harmless(name, value, self._words) or (name in places and not _SECRET_NAME.search(name)):
                 self._words |= _words(value)
             else:
-                self._hidden[name] = value
+                self.variables[name] = value
 
     def add(self, name: str, value: str) -> str:
         """Record a secret, and return its placeholder.  It gets a number if another value has its name."""
         wanted = unique = re.sub(r"\W|^(?=\d)", "_", name, flags=re.ASCII)
         number = 1
-        while self.values.get(unique, self._hidden.get(unique, value)) != value:
+        while self.values.get(unique, self._environment.get(unique, value)) != value:
             number += 1
             unique = f"{wanted}_{number}"
         self.values[unique] = value
@@ -133,13 +142,13 @@ class Separator:
     def _variable(self, name: str, value: str, written: object) -> str:
         plain = filled(value, {})
         if written is None:
-            is_safe = is_harmless(name, plain, self._words) and plain not in self._hidden.values()
+            is_safe = is_harmless(name, plain, self._words) and plain not in self.variables.values()
             return value if is_safe or _SWITCH.fullmatch(plain) else self.add(name, plain)
         return self._checked(name, self._replaced(value, written)) if _references(written) else value
 
     def _replaced(self, resolved: Any, written: Any) -> Any:
         """Only what refers to a secret changes: a password may be a common word."""
-        names = {self._hidden[name].replace("$", "$$"): name for name in _references(written) if name in self._hidden}
+        names = {self.variables[name].replace("$", "$$"): name for name in _references(written) if name in self.variables}
         if not names:
             return resolved
         pattern = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))

@@ -1,0 +1,153 @@
+"""The copy of a Compose project in a run's folder, which is enough to run it again anywhere.
+
+It is a Compose file in JSON, as `config` prints it, with only the keys that a lab obeys.  We read it without Compose.
+Each secret is `${NAME}` in it (`secrets`), and each file of a mount that travels (`mounts`) lies beside it.
+
+    thing.files/compose.yaml              {"name": ..., "services": ..., "x-onethrone": a `Header`}
+    thing.files/@mount1-conf%2Fzoo.cfg    the file zoo.cfg of the first mount
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import stat
+from collections.abc import Iterator, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.plural import join_with_and
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.systems.compose import mounts
+from onethrone.harness.systems.compose.model import Model
+
+KEY = "x-onethrone"
+MOUNT_PREFIX = "@mount"
+"""No copy of a system file's own files begins like this, since their names are percent-encoded."""
+_NAME_BYTES_MAX = 240
+
+
+class Header(msgspec.Struct, frozen=True):
+    """What a copy says about itself."""
+
+    origin: str
+    """The path of the original."""
+    notes: list[str]
+    variables: list[str]
+    """Those that stand for secrets."""
+    mounts: dict[str, dict[str, int]]
+    """By its path on the original's machine, the modes of the files and folders of each mount that travels."""
+    left_out: list[str]
+    """The paths of the other mounts."""
+
+
+class Copy(NamedTuple):
+    """A project without its secrets.  `document` has the keys of a `Model`, and each `$` of a text doubled."""
+
+    document: dict[str, Any]
+    header: Header
+    trees: Mapping[str, mounts.Tree]
+
+    def write(self, target: Path) -> None:
+        """Raises OSError."""
+        for number, (source, tree) in enumerate(self.trees.items(), 1):
+            for name, file in tree.items():
+                if not stat.S_ISDIR(file.mode):
+                    files.write_atomically(target.with_name(_file_name(number, source, name)), file.content)
+        _write(target, self.document, self.header)
+
+
+def fits(source: str, tree: mounts.Tree) -> bool:
+    """Whether the names of a mount's files are short enough for their copies."""
+    return all(len(_file_name(999, source, name)) <= _NAME_BYTES_MAX and name.isprintable() for name in tree)
+
+
+def _file_name(number: int, source: str, name: str) -> str:
+    return f"{MOUNT_PREFIX}{number}-" + quote(os.fsencode(PurePosixPath(PurePosixPath(source).name, name)), safe="")
+
+
+def _write(target: Path, document: dict[str, Any], header: Header) -> None:
+    text = json.dumps(document | {KEY: msgspec.to_builtins(header)}, indent=1)
+    files.write_atomically(target, f"{text}\n".encode())
+
+
+def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
+    """None for any file that is no copy."""
+    try:
+        document = msgspec.json.decode(files.read(path, files.PLAN_BYTES_MAX), type=dict[str, Any])
+        return document, msgspec.convert(document.pop(KEY, None), Header)
+    except (OSError, *JSON_ERRORS):
+        return None
+
+
+def read(path: Path) -> Copy | None:
+    """None if the file is no copy.  Raises UsageError."""
+    if (parsed := _parse(path)) is None:
+        return None
+    document, header = parsed
+    trees: dict[str, mounts.Tree] = {}
+    for number, (source, modes) in enumerate(header.mounts.items(), 1):
+        if "." not in modes or any(name.startswith("/") or ".." in name.split("/") or "\0" in name for name in modes):
+            raise UsageError(f"the list of the files of {source} is damaged", where=str(path))
+        trees[source] = {name: _file(path, _file_name(number, source, name), mode) for name, mode in modes.items()}
+    return Copy(document, header, trees)
+
+
+def _file(copy: Path, name: str, mode: int) -> mounts.File:
+    mode &= 0o177777
+    if stat.S_ISDIR(mode):
+        return mounts.File(mode)
+    try:
+        with files.open_below(copy.parent, name) as file:
+            return mounts.File(mode, file.read(mounts.BYTES_MAX))
+    except OSError as error:
+        raise UsageError(f"it cannot be read: {error.strerror}", where=str(copy.with_name(name))) from None
+
+
+def needs(path: Path) -> list[str]:
+    """What the receiver of a copy has to supply, one sentence each.  Nothing for any other file."""
+    if (parsed := _parse(path)) is None:
+        return []
+    header = parsed[1]
+    lines = [f"the pack holds no secrets; its receiver must set {join_with_and(header.variables or [''])}"]
+    return lines * bool(header.variables) + [
+        f"the pack does not include {source}; send that separately" for source in header.left_out
+    ]
+
+
+def listing(path: Path) -> list[str] | None:
+    """All that a copy runs, and all that it reads of this machine.  None for any other file.  Nothing is executed."""
+    if (parsed := _parse(path)) is None:
+        return None
+    document, header = parsed
+    try:
+        model = msgspec.convert(document, Model)
+    except msgspec.ValidationError:
+        return None
+    lines = [f"service {name}: {line}" for name in model.services for line in _service_lines(model, name, header)]
+    if header.variables:
+        lines += [f"takes {join_with_and(header.variables)} from your environment, or else from {header.origin}"]
+    return lines
+
+
+def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:
+    entry = model.services[name]
+    yield f"image = {model.image_of(name)}"
+    commands = {"entrypoint": entry.entrypoint, "command": entry.command}
+    commands["healthcheck"] = entry.healthcheck.test if entry.healthcheck else None
+    yield from (f"{key} = {shlex.join(words)}" for key, words in commands.items() if words)
+    yield from (f"{key} = {value}" for key, value in (("user", entry.user), ("working_dir", entry.working_dir)) if value)
+    yield from (f"environment {key} = {value}" for key, value in entry.environment.items())
+    for _, mount, content in model.mounts_of(name):
+        if content.file and content.file.replace("$$", "$") in header.mounts:
+            yield f"gets the run's copy of {content.file} at {mount.target}"
+        elif content.file:
+            yield f"READS {content.file} OF THIS MACHINE, and gets a copy at {mount.target}"
+        elif content.content:
+            yield f"gets this text at {mount.target}: {content.content}"
