@@ -9,10 +9,11 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import net, packet_queues
+from onethrone.nemesis.injector import addresses, net, packet_queues
 from onethrone.nemesis.injector.attached import AttachedServer
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.mapped_disk import MappedDisk
+from onethrone.nemesis.injector.names import Names
 from onethrone.nemesis.injector.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.state_files import StateFileWatcher
 from onethrone.nemesis.injector.triggers import Later, Triggers
@@ -36,6 +37,7 @@ class Host:
         self._send_state = send_state
         self.rules = net.Rules(folder)
         self.queues = packet_queues.Queues()
+        self.address = addresses.OwnAddress()
         self.volume: Volume | None = None
         """The file system of the servers' data, where a run may fill it."""
         self.disk: MappedDisk | None = None
@@ -43,6 +45,7 @@ class Host:
         self.data_copies = os.path.join(folder, "data-copies")
         """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
         self.clock = ShiftedClock()
+        self.names = Names()
         self.triggers = Triggers(later)
         self.state_files = StateFileWatcher()
         self.servers: dict[str, ServerProcess] = {}
@@ -58,6 +61,8 @@ class Host:
 
     def bring_up(self, server: ServerProcess) -> Operation:
         """Start the server, and update the watchdog as soon as there is a process."""
+        if server.proc is None:
+            server.definition = self.address.follow(server.definition)
         operation = server.start()
         try:
             while True:
@@ -87,7 +92,9 @@ class Host:
                     os.unlink(os.path.join(self.folder, name))
                 except OSError:
                     continue
+        undone.append(not addresses.why_not_restored())
         shutil.rmtree(self.data_copies, ignore_errors=True)
+        self.names.end()
         if self.volume is not None:
             unmount(self.volume.path)
         if self.disk is not None:
@@ -123,6 +130,7 @@ class Host:
                 "commands": [command for commands in self.undo_commands.values() for command in commands],
                 "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]
-                + [clock.path for clock in fake_clocks],
+                + [clock.path for clock in fake_clocks]
+                + self.names.files,
             }
         )

@@ -16,11 +16,14 @@ The rules:
     (`nemesis.injector.state_files`).
 5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  So is
     one whose exit is by design.  In a crash loop the delay doubles, up to RESTART_MAX_S.
+    `restart` is a policy of Docker's, such as `on-failure:3`.  An exit that it follows is still reported in full.
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.terminal`).  ONETHRONE_STARTED_NS then tells it
     when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
 8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed,
     since it could never sync again.  Only one with `restart_s` is started again, with a new supervisor.
+9.  With `container`, a stop signals only its process 1 (`nemesis.injector.container`).  A container that we fail to
+    start is no exit of the server's own.
 """
 
 from __future__ import annotations
@@ -34,9 +37,11 @@ from collections.abc import Generator
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import exits, faketime, linux, state_files, syncs, vdso
+from onethrone.nemesis.injector.container import Container
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family, GuardedFamily
+from onethrone.nemesis.injector.health import Health
 from onethrone.nemesis.injector.terminal import Terminal
 
 Operation = Generator[float, None, dict[str, Any]]
@@ -90,7 +95,13 @@ class ServerProcess:
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
+        self.health = Health(definition, notify) if definition.get("health") else None
+        self._container = Container(definition.get("container"))
         mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
+        if mode and definition.get("container"):  # the container sees the file's whole folder
+            path = os.path.join(definition["container"], "clock", "skew")
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            os.chmod(os.path.dirname(path), 0o755)
         self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
@@ -125,7 +136,8 @@ class ServerProcess:
         self._requested_stop = how
         escalated = False
         if how == "stop":
-            self.family.signal(signal.SIGTERM)
+            if not self._container.stop():
+                self.family.signal(signal.SIGTERM)
             until = time.monotonic() + float(self.definition.get("stop_s", DEFAULT_STOP_S))
             while self._is_alive() and time.monotonic() < until:
                 yield 0.005
@@ -208,6 +220,8 @@ class ServerProcess:
 
     def _destroy(self) -> list[int]:
         """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
+        if self.health is not None:
+            self.health.close()
         left = [pid for life in self.lives for pid in life.destroy()]
         supervisor, self.syncs = self.syncs, None
         if supervisor is not None:
@@ -233,14 +247,19 @@ class ServerProcess:
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.lives[-1].exit_code()
         self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
-        if proc is None or code is None or self.family.signal(signal.SIGKILL):
+        if proc is None or code is None or self.family.signal(signal.SIGKILL) or self._container.has_output():
             return
+        if failure := self._container.pop_failure():
+            self._notify("container-failed", server=self.name, error=failure)
+            requested = requested or "kill"
         self.proc, self._requested_stop = None, ""
         linux.remove_shared_memory(proc.pid)
         self._last_code = code
         self.own_exits += not requested
         always_restarts = self.definition.get("restart_s") is not None
         details = {} if requested or always_restarts else exits.inspect(self.definition, code, self._output_offset)
+        if not requested and self.should_run and self._policy_restarts(code):
+            details["restarts"] = True
         self._notify(
             "stopped",
             server=self.name,
@@ -251,8 +270,21 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-        if (always_restarts and not requested) or "permitted_by" in details:
+        if (always_restarts and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
+
+    def _policy_restarts(self, code: int) -> bool:
+        policy, _, count = self.definition.get("restart", "no").partition(":")
+        if policy == "on-failure":
+            return code != 0 and not 0 < int(count or 0) < self.own_exits
+        return bool(policy != "no")
+
+    def check_health(self) -> None:
+        """Called several times a second."""
+        if self.health is not None and self.proc is None:
+            self.health.close()
+        elif self.health is not None:
+            self.health.poll(server_runs=not self.paused)
 
     def _on_supervisor_exit(self, code: int | None) -> None:
         """Rule 8.  A candidate must come back, or it would be accused of not taking over."""
@@ -264,7 +296,7 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
-        return self.definition.get("restart_s") is not None or bool(self.definition.get("exits"))
+        return self.definition.get("restart_s") is not None or any(map(self.definition.get, ("exits", "restart")))
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""
@@ -384,6 +416,8 @@ class ServerProcess:
         self.lives.append(life)
         self.family, self.proc = life, life.first
         self.starts += 1
+        if self.health is not None:
+            self.health.on_start()
 
 
 def _library_start(proc: linux.Identity) -> Generator[float, None, int | None]:
