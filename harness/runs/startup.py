@@ -252,6 +252,8 @@ class StartOrder:
                 self._on_health(host, event["status"], " ".join(map(printable, event["output"].split())))
             elif event["event"] == "lost" and host in self._services:
                 self._on_exit(host, Stopped(last_lines=["its host was lost"]))
+            elif event["event"] == "container-failed":
+                self._on_exit(host, Stopped(last_lines=[event["error"]]))
             elif event["event"] == "stopped" and not event.get("asked") and not self._has_ended:
                 self._on_exit(host, msgspec.convert(event, Stopped))
             self._changed.notify_all()
