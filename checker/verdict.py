@@ -13,9 +13,6 @@ from typing import Any
 
 import msgspec
 
-<<<<<<< HEAD
-from onethrone.checker import catalog, custom, fast_runs, gray_faults, group_results, inconclusive, services, summary
-=======
 from onethrone.checker import (
     catalog,
     custom,
@@ -24,9 +21,9 @@ from onethrone.checker import (
     group_results,
     inconclusive,
     name_outages,
+    services,
     summary,
 )
->>>>>>> names
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
 from onethrone.checker.dispatch import Dispatcher
