@@ -24,6 +24,7 @@ The rules:
 
 from __future__ import annotations
 
+import binascii
 import contextlib
 import ctypes
 import errno
@@ -230,6 +231,17 @@ def _save(path: str, value: object) -> None:
     with open(f"{path}.new", "w", encoding="utf-8") as file:
         json.dump(value, file)
     os.replace(f"{path}.new", path)
+
+
+def _write(files: dict[str, str | None], root: str) -> str:
+    """Make files from Base64, and folders from None.  Returns `root`."""
+    for name, content in files.items():
+        path = os.path.normpath(os.path.join(root, name))
+        os.makedirs(path if content is None else os.path.dirname(path), exist_ok=True)
+        if content is not None:
+            with open(path, "wb") as file:
+                file.write(binascii.a2b_base64(content))
+    return root
 
 
 def launcher(base: str, verb: str) -> list[str]:
@@ -471,8 +483,10 @@ class Launcher:
         if volume.get("tmpfs"):
             return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
-        is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
         name = target[1:].replace("%", "%25").replace("/", "%2F")[-200:]
+        if volume.get("files"):
+            source = _write(volume["files"], f"{self._folder}/sources/{name}")
+        is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
         own = f"{self._folder}/{'data/volumes' if is_data else 'fixed'}/{name}"
         shared = volume.get("name") and f"{SHARED}/volume-{volume['name'].replace('/', '%2F')[-200:]}"
         path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)

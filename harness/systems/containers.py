@@ -14,6 +14,7 @@ a fault of the network needs no change.  A `Service` is a container with its nam
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import itertools
 import json
@@ -23,11 +24,18 @@ import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from onethrone.harness.systems import container_on_host, uploads
 
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+
+
+class File(NamedTuple):
+    """A file, or a folder if `mode` says so."""
+
+    mode: int
+    content: bytes = b""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,6 +46,7 @@ class Volume:
         target: Its absolute path in the container.
         source: The absolute path on the controller of what it starts with.  Without one, it starts with what the image
             has at `target`.
+        files: What it starts with, in place of `source`: by path, parents first.  "." is the volume itself.
         name: Volumes with the same name are one folder, even on different hosts.  Empty for one that is not shared.
         read_only: Whether the container cannot write to it.
         tmpfs: Whether it is in memory, and empty after each start.
@@ -47,6 +56,7 @@ class Volume:
 
     target: str
     source: str = ""
+    files: Mapping[str, File] = field(default_factory=dict, repr=False)
     name: str = ""
     read_only: bool = False
     tmpfs: bool = False
@@ -162,6 +172,11 @@ def _upload_name(volume: Volume) -> str:
 
 def _origin(volume: Volume) -> dict[str, Any]:
     """An upload loses its modes and owners, so they travel beside it.  Raises UsageError."""
+    if volume.files:
+        contents = {name: base64.b64encode(file.content).decode() for name, file in volume.files.items()}
+        folders = {name: None for name, file in volume.files.items() if stat.S_ISDIR(file.mode)}
+        modes = {name: (file.mode & 0o777, -1, -1) for name, file in volume.files.items()}
+        return {"files": contents | folders, "attributes": modes}
     if not os.path.exists(volume.source):  # Docker makes an empty folder of a source that is missing
         return {"attributes": {}} if volume.source else {}
     source, attributes = Path(volume.source), {}

@@ -10,7 +10,6 @@ import json
 import os
 import re
 import resource
-import shutil
 import subprocess
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ from typing import Any, NamedTuple
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.masking import Mask
+from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose import secrets
 
 DEADLINE_S = 60
@@ -55,7 +55,7 @@ def load(path: Path) -> Config:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(path)) from None
     overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
     overrides = overrides[:1] if path.name in _DEFAULT_NAMES else []
-    command = [_tool(), *(f"--file={file}" for file in (path, *overrides)), "config"]
+    command = [*tools.command("docker-compose"), *(f"--file={file}" for file in (path, *overrides)), "config"]
     variants = (["--format=json"], ["--format=json", "--no-interpolate"], ["--environment"])
     with ThreadPoolExecutor() as pool:
         resolved, written, environment = pool.map(lambda flags: _run([*command, *flags], path), variants)
@@ -66,12 +66,6 @@ def load(path: Path) -> Config:
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
     notes += [f"the variable {name} is not set, so it is empty" for name in unset]
     return Config(json.loads(resolved.stdout), json.loads(written.stdout or "{}"), variables, notes)
-
-
-def _tool() -> str:
-    if found := shutil.which("docker-compose"):
-        return found
-    raise UsageError("docker-compose is missing")
 
 
 def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:

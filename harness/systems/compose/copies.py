@@ -1,7 +1,8 @@
 """The copy of a Compose project in a run's folder, which is enough to run it again anywhere.
 
 It is a Compose file in JSON, as `config` prints it, with only the keys that a lab obeys.  We read it without Compose.
-Each secret is `${NAME}` in it (`secrets`), and each file of a mount that travels (`mounts`) lies beside it.
+Each secret is `${NAME}` in it (`secrets`), and each file of a mount that travels (`mounts`) lies in the folder
+for the copies of a system file (`toml_system.sources`).
 
     thing.files/compose.yaml              {"name": ..., "services": ..., "x-onethrone": a `Header`}
     thing.files/@mount1-conf%2Fzoo.cfg    the file zoo.cfg of the first mount
@@ -26,6 +27,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.systems.compose import mounts
 from onethrone.harness.systems.compose.model import Model
+from onethrone.harness.systems.containers import File
+from onethrone.harness.systems.toml_system import sources
 
 KEY = "x-onethrone"
 MOUNT_PREFIX = "@mount"
@@ -59,8 +62,15 @@ class Copy(NamedTuple):
         for number, (source, tree) in enumerate(self.trees.items(), 1):
             for name, file in tree.items():
                 if not stat.S_ISDIR(file.mode):
-                    files.write_atomically(target.with_name(_file_name(number, source, name)), file.content)
-        _write(target, self.document, self.header)
+                    folder_of(target).mkdir(exist_ok=True)
+                    files.write_atomically(folder_of(target) / _file_name(number, source, name), file.content)
+        text = json.dumps(self.document | {KEY: msgspec.to_builtins(self.header)}, indent=1)
+        files.write_atomically(target, f"{text}\n".encode())
+
+
+def folder_of(copy: Path) -> Path:
+    """The folder with the files of its mounts: that of the system file which names it, or else one of its own."""
+    return copy.parent if copy.parent.name.endswith(sources.SUFFIX) else sources.folder_of(copy)
 
 
 def fits(source: str, tree: mounts.Tree) -> bool:
@@ -70,11 +80,6 @@ def fits(source: str, tree: mounts.Tree) -> bool:
 
 def _file_name(number: int, source: str, name: str) -> str:
     return f"{MOUNT_PREFIX}{number}-" + quote(os.fsencode(PurePosixPath(PurePosixPath(source).name, name)), safe="")
-
-
-def _write(target: Path, document: dict[str, Any], header: Header) -> None:
-    text = json.dumps(document | {KEY: msgspec.to_builtins(header)}, indent=1)
-    files.write_atomically(target, f"{text}\n".encode())
 
 
 def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
@@ -99,15 +104,15 @@ def read(path: Path) -> Copy | None:
     return Copy(document, header, trees)
 
 
-def _file(copy: Path, name: str, mode: int) -> mounts.File:
+def _file(copy: Path, name: str, mode: int) -> File:
     mode &= 0o177777
     if stat.S_ISDIR(mode):
-        return mounts.File(mode)
+        return File(mode)
     try:
-        with files.open_below(copy.parent, name) as file:
-            return mounts.File(mode, file.read(mounts.BYTES_MAX))
+        with files.open_below(folder_of(copy), name) as file:
+            return File(mode, file.read(mounts.BYTES_MAX))
     except OSError as error:
-        raise UsageError(f"it cannot be read: {error.strerror}", where=str(copy.with_name(name))) from None
+        raise UsageError(f"it cannot be read: {error.strerror}", where=str(folder_of(copy) / name)) from None
 
 
 def needs(path: Path) -> list[str]:

@@ -9,14 +9,11 @@ started this one, or else from the environment, or else from the original, if th
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import functools
 import json
 import os
 import re
-import stat
-import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,10 +27,9 @@ from onethrone.harness.common import files, masking
 from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
 from onethrone.harness.systems.compose.copies import Copy, Header
 from onethrone.harness.systems.compose.keys import Finding, Rule
-from onethrone.harness.systems.compose.model import Content, Model
+from onethrone.harness.systems.compose.model import Model
 from onethrone.harness.systems.containers import Service
 
-SUFFIXES = (".yaml", ".yml")
 INHERITED = "ONETHRONE_COMPOSE_SECRETS"
 """The variable in which a command hands secrets to its children: JSON, by the path of the original."""
 SECRET_BYTES_MAX = 64 << 10
@@ -58,11 +54,6 @@ class Project:
     notes: Sequence[str]
     secrets: Mapping[str, str] = field(repr=False)
     copy: Copy = field(repr=False)
-
-
-def is_compose_file(path: str | Path) -> bool:
-    """Whether this is the name of a Compose file.  The file is not opened."""
-    return str(path).lower().endswith(SUFFIXES)
 
 
 def read(path: Path) -> Project:
@@ -98,11 +89,7 @@ def _read(path: Path, *_: object) -> Project:
         whole = _checked(secrets.filled(saved.document, values), path, saved)
     else:
         saved, values, whole = _read_original(path)
-    locate = functools.cache(functools.partial(_locate, saved, is_original=saved.header.origin == str(path)))
-    try:
-        services = model.services(whole, saved.header.origin, locate)
-    except OSError as error:
-        raise UsageError(f"the files that it mounts cannot be made: {error.strerror}", where=str(path)) from None
+    services = model.services(whole, saved.header.origin, saved.trees)
     return Project(name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved)
 
 
@@ -233,7 +220,7 @@ def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterato
                 yield Finding(f"service {name}", f"networks: the static address {address}", rule)
 
 
-# ---- what a project needs of this machine ----------------------------------------------------------------------------
+# ---- the secrets of a copy -------------------------------------------------------------------------------------------
 
 
 def _secrets_for(header: Header, path: Path) -> dict[str, str]:
@@ -248,21 +235,3 @@ def _secrets_for(header: Header, path: Path) -> dict[str, str]:
             remedy="Set each in your environment. This file shows where it is used.",
         )
     return {name: known[name] for name in header.variables}
-
-
-def _locate(saved: Copy, content: Content, *, is_original: bool) -> tuple[str, bool]:
-    """Where some content is on this machine, and whether it is a folder.  Raises OSError."""
-    if content.file and (content.file not in saved.trees or (is_original and os.path.exists(content.file))):
-        return content.file, os.path.isdir(content.file)
-    tree = saved.trees.get(content.file) or {".": mounts.File(stat.S_IFREG | 0o444, os.fsencode(content.content))}
-    path = Path(tempfile.mkdtemp(dir=_private_folder())) / (Path(content.file).name.strip(".") or "content")
-    mounts.write(tree, path)
-    return str(path), path.is_dir()
-
-
-@functools.cache
-def _private_folder() -> Path:
-    """A folder that only this user can enter, and that lasts as long as this process."""
-    stack = contextlib.ExitStack()
-    atexit.register(stack.close)
-    return stack.enter_context(files.temporary_folder())

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import collections
 import hashlib
+import os
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Iterator
+import stat
+from collections.abc import Iterator, Mapping
 from typing import Annotated
 
 import msgspec
 from msgspec import Meta, field
 
-from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume
+from onethrone.harness.systems.compose.mounts import Tree
+from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
 
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""
@@ -180,12 +183,9 @@ class Model(_Table, frozen=True):
                 yield key, Mount("bind", target, grant.source, read_only=True), contents.get(grant.source, Content())
 
 
-def services(model: Model, path: str, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, Service]:
-    """A service for each container of the file `path`.
-
-    `locate` returns the path of some content on the controller, and whether that is a folder.
-    """
-    volumes = _volumes(model, locate)
+def services(model: Model, path: str, trees: Mapping[str, Tree]) -> dict[str, Service]:
+    """A service for each container of the file `path`.  `trees` has the mounts that travel, by their paths."""
+    volumes = _volumes(model, trees)
     return {
         own: Service(
             name=own,
@@ -225,7 +225,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
     )
 
 
-def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, list[Volume]]:
+def _volumes(model: Model, trees: Mapping[str, Tree]) -> dict[str, list[Volume]]:
     """By service.  A volume or a folder is shared if it is mounted twice, and somebody can write to it."""
     mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
     uses: collections.Counter[str] = collections.Counter()
@@ -234,14 +234,19 @@ def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dic
     written = {mount.source for _, mount, _ in mounts if mount.source and not mount.read_only}
     volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
     for name, mount, content in mounts:
-        source, is_folder = locate(content) if mount.type == "bind" else ("", True)
-        is_plain = not source and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)
+        tree = trees.get(content.file, {})
+        if mount.type == "bind" and not content.file:
+            tree = {".": File(stat.S_IFREG | 0o444, content.content.encode(errors="surrogateescape"))}
+        source = "" if tree else content.file
+        is_folder = stat.S_ISDIR(tree["."].mode) if tree else not os.path.isfile(source)
+        is_plain = mount.type == "volume" and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)
         label = mount.source if is_plain else f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}"
         is_shared = is_folder and mount.source in written and uses[mount.source] > 1
         volumes[name].append(
             Volume(
                 target=target_of(mount),
                 source=source,
+                files=tree,
                 name=label * is_shared,
                 read_only=mount.read_only,
                 tmpfs=mount.type == "tmpfs",

@@ -11,9 +11,9 @@ import os
 import stat
 from collections.abc import Collection
 from pathlib import Path
-from typing import NamedTuple
 
 from onethrone.harness.common import files
+from onethrone.harness.systems.containers import File
 from onethrone.harness.systems.lease.needs import may_be_secret
 
 BYTES_MAX = 1 << 20
@@ -23,13 +23,6 @@ _KERNEL = ("/proc", "/sys", "/dev")
 _ENGINES = ("/run/docker", "/run/podman", "/run/containerd", "/var/lib/docker", "/var/lib/containers")
 _SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"  # noqa: S108
 _PRIVATE = (".ssh", ".gnupg", ".aws", ".docker", ".kube", ".config", ".local", ".local/state", ".local/state/onethrone")
-
-
-class File(NamedTuple):
-    """A file, or a folder if `mode` says so."""
-
-    mode: int
-    content: bytes = b""
 
 
 Tree = dict[str, File]
@@ -64,7 +57,7 @@ def small_tree(source: Path, secrets: Collection[str]) -> Tree | None:
         paths = [root, *itertools.islice(files.walk(root) if root.is_dir() else (), ENTRIES_MAX)]
         for path in paths:
             mode = path.lstat().st_mode
-            if len(paths) > ENTRIES_MAX or stat.S_ISLNK(mode) or (may_be_secret(path) and path.stat().st_size):
+            if len(paths) > ENTRIES_MAX or not _may_travel(path):
                 return None
             content = b"" if stat.S_ISDIR(mode) else files.read(path, room)
             room -= len(content)
@@ -75,12 +68,8 @@ def small_tree(source: Path, secrets: Collection[str]) -> Tree | None:
     return None if has_secret else tree
 
 
-def write(tree: Tree, target: Path) -> None:
-    """Make the file or the folder.  Raises OSError."""
-    for name, file in tree.items():
-        path = target / name
-        if stat.S_ISDIR(file.mode):
-            path.mkdir()
-        else:
-            path.write_bytes(file.content)
-        path.chmod(file.mode & 0o777 | (0o700 if path.is_dir() else 0o400))
+def _may_travel(path: Path) -> bool:
+    """A copy has no links and no owners.  An empty file such as `.gitkeep` is no secret."""
+    status = path.lstat()
+    is_plain = not stat.S_ISLNK(status.st_mode) and status.st_uid in (0, os.geteuid())
+    return is_plain and not (status.st_size and may_be_secret(path))

@@ -55,6 +55,12 @@ def names(document: toml.Document, settings: Mapping[str, placeholders.Value] | 
     return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
 
 
+def compose_name(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
+    """The path of the Compose file that a document names, as it gives it, or "".  The document may be invalid."""
+    name = placeholders.with_settings(document, settings).get("compose")
+    return name if isinstance(name, str) and "\0" not in name else ""
+
+
 def is_below(name: str) -> bool:
     """Whether a path stays below the directory that it is relative to."""
     path = PurePosixPath(name)
@@ -74,7 +80,7 @@ def has_copies(system_file: Path) -> bool:
 
 def find(system_file: Path, source: str) -> Path:
     """The absolute path of the file that `from = source` names.  It may not exist."""
-    copied = _copy_path(system_file, source)
+    copied = copy_path(system_file, source)
     return (copied if has_copies(system_file) and os.path.isfile(copied) else system_file.parent / source).absolute()
 
 
@@ -82,8 +88,9 @@ def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
     """Copy the files that a TOML system names, for its copy `target`.  Raises OSError."""
     for source in sources:
         folder_of(target).mkdir(exist_ok=True)
-        shutil.copyfile(find(system_file, source), _copy_path(target, source))
+        shutil.copyfile(find(system_file, source), copy_path(target, source))
 
 
-def _copy_path(system_file: Path, source: str) -> Path:
+def copy_path(system_file: Path, source: str) -> Path:
+    """Where the copy of a TOML system has its copy of this file."""
     return folder_of(system_file) / quote(source, safe="", errors="replace")
