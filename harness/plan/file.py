@@ -13,8 +13,10 @@ from onethrone.harness.plan import checks, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.systems.lease import file as system_file
+from onethrone.harness.systems.toml_system import schema
 
 _VOTERS = ("observers", "groups", "weights")
 
@@ -73,7 +75,7 @@ def save(plan: Plan, path: Path) -> None:
 
     The plan counts as this user's own from now on (`trust.write`).  Raises OSError.
     """
-    if plan.system.endswith(registry.FILE):
+    if plan.system.endswith(notation.FILES):
         copy = path.parent / Path(plan.system).name
         settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):
@@ -89,16 +91,19 @@ def save(plan: Plan, path: Path) -> None:
 
 
 def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
-    """Copy the file of an election through a lease into a folder, and return the copy.  Any other system stays.
+    """Copy a lease's file or a Compose system into a folder, and return the copy.  Any other system stays.
 
     The file of `--candidate` is gone when the command ends, and you may edit a candidate while it is being tested.
     Raises OSError.
     """
-    if not registry.is_lease(system):
+    if not (registry.is_lease(system) or registry.is_compose(system)):
         return system
     folder.mkdir(parents=True, exist_ok=True)
     copy = folder.resolve() / Path(system).name
-    system_file.copy(Path(system), copy, msgspec.structs.asdict(settings or registry.load(system).Settings()))
+    values = msgspec.structs.asdict(settings or registry.load(system).Settings())
+    system_file.copy(Path(system), copy, values)
+    if compose := schema.compose_file_of(Path(system), values):
+        compose_file.hand_down(compose_file.read(compose))
     return str(copy)
 
 

@@ -13,6 +13,7 @@ The rules:
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import hashlib
 import json
@@ -32,9 +33,10 @@ from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_of
-from onethrone.harness.systems.toml_system import programs, sources
+from onethrone.harness.systems.toml_system import programs, schema, sources
 
 OPTION = Option("trust", True)
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
@@ -114,7 +116,7 @@ class UnsafeValue(NamedTuple):
         """Whether even making the system under test might execute it, or read a file of yours."""
         if self.is_description:
             description = Path(notation.file_in(self.value))
-            return _configures_plug_in(description) or _names_your_files(description)
+            return _configures_plug_in(description) or _names_your_files(description) or _needs_compose(description)
         return self.is_system or _matches(self.key, ("system.*", "ensemble.*"))
 
 
@@ -284,6 +286,14 @@ def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
     return any(_names_your_files(file, is_store=True) for file in stores)
 
 
+def _needs_compose(description: Path) -> bool:
+    """Whether it, or its store, has a Compose file.  Reading one reads your variables, and any file that it names."""
+    with contextlib.suppress(UsageError):
+        store = store_file(schema.document_of(description), description)
+        return any(map(schema.compose_file_of, [description, *([Path(store.name)] if store else [])]))
+    return False
+
+
 def _is_in_run(path: Path) -> bool:
     return provenance.in_run(Path(os.path.realpath(path)))
 
@@ -373,9 +383,10 @@ def _content(path: Path) -> bytes:
 def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     """The files that a TOML system copies, and all its strings but patterns and claims: any of them may be run."""
     try:
-        document = toml.read(description, noun="system file")
+        document = schema.document_of(description)
     except UsageError as error:
         return [error.message]
+    compose = schema.compose_file_of(description)
     harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     named = (sources.find(description, source) for source in sources.names(document))
@@ -383,8 +394,17 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
         *(f"{key} = {value}" for key, value in _strings(shown)),
         *(f"the store: {line}" for line in ([] if is_store else _store_commands(document, description))),
         *filter(None, map(_effect_of, programs.of_document(document, description))),
-        *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)])),
+        *(_compose_lines(compose) if compose else ()),
+        *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)]) if file != compose),
     ]
+
+
+def _compose_lines(file: Path) -> list[str]:
+    """What a Compose file would run and read.  Compose itself does not see the file."""
+    if not _is_in_run(file):
+        return [f"{file}: NOT SHOWN (outside the run); its services run on the hosts"]
+    unknown = "this is no copy that Onethrone made, so Compose reads it, with your variables and any file that it names"
+    return copies.listing(file) or [f"{file}: {unknown}:\n{_text(file)}"]
 
 
 def _store_commands(document: dict[str, Any], description: Path) -> list[str]:

@@ -53,6 +53,8 @@ class Kit(msgspec.Struct):
     files: Files
     named: list[bytes]
     """The paths that a plan or a system file may name."""
+    secrets: str = ""
+    """Those of Compose files, which the deputy keeps in its environment."""
 
 
 class Order(msgspec.Struct):

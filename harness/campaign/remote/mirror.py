@@ -4,8 +4,9 @@ The model.  A deputy's scratch folder, its *root*, mirrors the controller's mach
 directory and each file of the user's lie at ROOT + their path here.  So a relative path means the same on both sides.
 An absolute path gets the root on its way out, and loses it on its way back.
 
-What travels: system files with their `[files]` and their store's file, uploads, and the Python modules of plug-ins and
-custom checks that are not installed.  Each worker fetches releases itself.
+What travels: system files with their `[files]` and their store's file, uploads, the campaign's copies of Compose files
+with their secrets, and the Python modules of plug-ins and custom checks that are not installed.  Each worker fetches
+releases and images itself.
 
 Example: `/srv/thing.toml` has `upload = "build/thing"`.  On a worker the plan names `/tmp/onethrone-x/srv/thing.toml`,
 and a report that says `onethrone shrink /tmp/onethrone-x/srv/results/...` arrives with `/srv/results/...`.
@@ -32,8 +33,10 @@ from onethrone.harness.campaign.remote.messages import BYTES_MAX, File, Files, K
 from onethrone.harness.common import files, toml
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation, uploads
+from onethrone.harness.systems.compose import copies
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.lease.file import store_file
-from onethrone.harness.systems.toml_system import programs, sources
+from onethrone.harness.systems.toml_system import programs, schema, sources
 
 _FOLDER = File(stat.S_IFDIR)
 _RUN_DEPTH = 3
@@ -89,8 +92,10 @@ def _descriptions(plan: CampaignPlan) -> Iterator[Path]:
         settings = msgspec.structs.asdict(run.system_settings) if run.system_settings else None
         pending = [(name, settings) for text in (run.system, *run.hosts.systems.values()) for name in _files_in(text)]
         for path, its_settings in pending:
-            document = toml.read(path, noun="system file")
+            document = schema.document_of(path)
             yield _absolute(path)
+            if compose := schema.compose_file_of(path, its_settings):
+                yield from map(_absolute, [compose, *copies.folder_of(compose).glob(f"{copies.MOUNT_PREFIX}*")])
             yield from (_absolute(sources.find(path, name)) for name in sources.names(document, its_settings))
             if (note := sources.folder_of(path) / programs.ORIGIN).is_file():
                 yield _absolute(note)
@@ -132,7 +137,8 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
     text = msgspec.structs.replace(plan, notify=Notify()).to_toml()  # the address may be a secret
     named = [bytes(path) for path, is_named in needed.items() if is_named]
-    return Kit(bytes(campaign.absolute()), os.getcwdb(), os.path.expanduser(b"~"), text, packed, named)
+    secrets = os.environ.get(compose_file.INHERITED, "")
+    return Kit(bytes(campaign.absolute()), os.getcwdb(), os.path.expanduser(b"~"), text, packed, named, secrets)
 
 
 def _name(path: Path) -> bytes:
@@ -159,6 +165,8 @@ class Mirror:
         named = b"|".join(map(re.escape, kit.named)) or b"(?!)"
         self._named = re.compile(rb"""(?<=["'=])(?=(?:%s)(?:["'@:,]|/\w+=))""" % named)
         unpack(kit.files, root)
+        if kit.secrets:
+            os.environ[compose_file.INHERITED] = kit.secrets
         for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
             if path.name == programs.ORIGIN:
                 path.write_bytes(self._root + path.read_bytes())
@@ -203,6 +211,6 @@ class Mirror:
 def _is_description(path: Path) -> bool:
     """A TOML file may also be a server's configuration, which has to arrive as it is."""
     try:
-        return "start" in toml.read(path, noun="system file")
+        return bool({"start", "compose"} & toml.read(path, noun="system file").keys())
     except UsageError:
         return False

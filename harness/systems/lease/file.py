@@ -239,7 +239,7 @@ def store_file(
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
     schema.copy(source, target, settings)
-    if store := store_file(toml.read(source, noun="system file"), source, settings):
+    if store := store_file(schema.document_of(source), source, settings):
         copied = _store_copy(target, store.name)
         copied.parent.mkdir(parents=True, exist_ok=True)
         version = {"version": store.version} if store.version else {}

@@ -26,6 +26,7 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
@@ -46,12 +47,26 @@ def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -
     return parse(read_document(path), path, settings)
 
 
-def read_document(path: Path) -> toml.Document:
-    """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
+def document_of(path: Path) -> toml.Document:
+    """Read a TOML system as it stands.  A Compose file is not opened.  Raises UsageError."""
     if is_compose_file(path):
         return {"compose": path.name, "name": _name_of_compose_file(path)}
+    return toml.read(path, noun="system file")
+
+
+def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> Path | None:
+    """The Compose file that a system is or names; None if there is none, or the system's file cannot be read."""
+    try:
+        name = sources.compose_name(document_of(path), settings)
+    except UsageError:
+        return None
+    return (path.absolute() if is_compose_file(path) else sources.find(path, name)) if name else None
+
+
+def read_document(path: Path) -> toml.Document:
+    """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
     renamed: dict[str, str] = {}
-    document = toml.upgrade(toml.read(path, noun="system file"), SystemFile, renamed)
+    document = toml.upgrade(document_of(path), SystemFile, renamed)
     if not provenance.in_run(path):
         toml.warn_of_old_keys(path, renamed)
         toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
@@ -166,10 +181,17 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
 
-    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.
+    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.  A Compose file is copied without
+    its secrets (`compose.copies`), and may raise UsageError.
     """
+    if is_compose_file(source):
+        compose_file.read(source).copy.write(target)
+        return
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
+    if name := sources.compose_name(document, settings):
+        sources.folder_of(target).mkdir(exist_ok=True)
+        compose_file.read(sources.find(source, name)).copy.write(sources.copy_path(target, name))
     sources.copy(sources.names(document, settings), source, target)
     programs.note_origin(document, source, target)
     if document == original:
