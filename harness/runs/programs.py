@@ -31,8 +31,8 @@ from onethrone.harness.common.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.results import run_op
-from onethrone.harness.systems import program_cache
-from onethrone.harness.systems.interface import Program, System
+from onethrone.harness.systems import program_cache, tools
+from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
 from onethrone.nemesis.formatting import join_names
@@ -117,7 +117,7 @@ def installed(
     """
     require_files(system, remotes)
     hosts = {
-        host: HostPrograms(ProgramStore(remote, privilege[host], directory), system.server(host).needed_programs)
+        host: HostPrograms(ProgramStore(remote, privilege[host], directory), _needed(system.server(host)))
         for host, remote in remotes.items()
     }
     with contextlib.ExitStack() as stack:
@@ -125,7 +125,12 @@ def installed(
         _fetch(list(fetching.values()), stack)
         _upload(fetching, progress)
         _check(hosts)
+        _check_containers({name: host for name, host in hosts.items() if system.server(name).container})
         yield hosts
+
+
+def _needed(server: ServerSpec) -> Sequence[Program]:
+    return [*server.needed_programs, *([tools.for_hosts("crun")] if server.container else [])]
 
 
 def _fetch(hosts: Sequence[HostPrograms], stack: contextlib.ExitStack) -> None:
@@ -178,7 +183,7 @@ def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
     commands, modules = [], []
     for program, tree in trees.items():
         top, root = f"{PROGRAM_LINKS}/{tree.name}", _root(program, tree)
-        if program.image:
+        if program.image or program.is_data:
             continue
         if not program.upload:
             commands += [f"{top}/bin"]
@@ -196,7 +201,7 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
     def problems_on(host: HostPrograms) -> list[tuple[str, str]]:
         problems = []
         for user, group in itertools.groupby(host.programs, lambda program: program.user):
-            programs = {program.name: program for program in group if not program.image}
+            programs = {program.name: program for program in group if not (program.image or program.is_data)}
             lenient = {name: bool(program.pypi or program.debian) for name, program in programs.items()}
             checked = host.store.check(user, _search_paths(host.trees), lenient)
             host.environment = checked.environment
@@ -213,6 +218,16 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
         lines = [f"{', '.join(dict.fromkeys(names))}: {problem}" for (problem, _), names in by_problem.items()]
         remedies = dict.fromkeys(remedy for _, remedy in by_problem if remedy)
         raise UnavailableProgram("\n".join(lines), remedy="\n  ".join(remedies))
+
+
+def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
+    reasons = signals.thread_map(lambda host: host.store.why_no_containers(), hosts.values(), CONNECTING_AT_ONCE)
+    if unable := {name: why for name, why in zip(hosts, reasons, strict=True) if why}:
+        raise UsageError(
+            f"{', '.join(unable)}: containers cannot be started: {next(iter(unable.values()))}",
+            remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "
+            "The hosts' files must not be on an overlay themselves: inside Docker, make /var/tmp a volume.",
+        )
 
 
 def _is_label(program: Program) -> bool:

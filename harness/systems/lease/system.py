@@ -44,7 +44,7 @@ from onethrone.harness.systems.lease import candidate, stores
 from onethrone.harness.systems.lease.candidate import CandidateSpec
 from onethrone.harness.systems.lease.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.toml_system import patterns, programs
+from onethrone.harness.systems.toml_system import images, patterns, programs
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import read_document
 from onethrone.harness.systems.toml_system.system import (
@@ -102,7 +102,9 @@ class LeaseSystem:
                 f"candidates, but has {plural(len(nodes), 'host')} in all",
                 remedy=Message("Give more hosts, as in ", Option("hosts"), f" lab:{count + CANDIDATES}."),
             )
-        of_store = Ensemble({node.host: node for node in nodes[:count]}, found_names=ensemble.found_names)
+        of_store = Ensemble(
+            {node.host: node for node in nodes[:count]}, found_names=ensemble.found_names, owners=ensemble.owners
+        )
         self.store = stores.create(file.store, of_store)
         self._nodes = {node.host: node for node in nodes[count:]}
         self._lease_s = file.lease.duration_s or self.store.default_lease_s
@@ -204,12 +206,15 @@ class LeaseSystem:
 
     def _spec(self, host: str, index: int) -> CandidateSpec:
         file, node, values = self.file, self._nodes[host], self._values(host)
+        others = [other for other in self._nodes.values() if other is not node]
         environment = {
             "ONETHRONE_NAME": host,
             "ONETHRONE_LEASE_S": f"{self._lease_s:g}",
-            "ONETHRONE_PEERS": ",".join(other.address for other in self._nodes.values() if other is not node),
+            "ONETHRONE_PEERS": ",".join((other.name if self.store.nodes else "") or other.address for other in others),
         }
+        uses_folder = bool(file.files or file.log_files)
         return CandidateSpec(
+            container=images.container_of(file.programs, file.user, node.directory, uses_folder=uses_folder),
             start=fill(file.start, values),
             user=file.user,
             env=environment | self.store.environment(node, index),
