@@ -158,10 +158,10 @@ def family(pid: int) -> list[int]:
     return facts
 
 
-def listens(pid: int, members: list[int]) -> list[int]:
-    """The TCP ports at which these processes listen, in the network of the process `pid`."""
+def listens(pid: int, *, alone: bool = False) -> list[int]:
+    """The TCP ports at which the process listens.  Unless it counts `alone`, also those of the processes below it."""
     sockets = set()
-    for member in members:
+    for member in [pid] if alone else family(pid):
         try:
             for name in os.listdir(f"/proc/{member}/fd"):
                 with contextlib.suppress(OSError):  # closed meanwhile; the others still count
@@ -188,7 +188,7 @@ def contained() -> dict[str, Any]:
         with contextlib.suppress(OSError):
             is_here = os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net")
             if is_here and not os.path.samefile(f"/proc/{pid}/root", "/"):
-                ports[pid] = len(listens(pid, [pid]))
+                ports[pid] = len(listens(pid, alone=True))
     if not any(ports.values()):
         raise NotFound("nothing in its container listens on a TCP port")
     pid = max(ports, key=ports.__getitem__)
@@ -222,7 +222,7 @@ def find(request: dict[str, str]) -> dict[str, Any]:
         facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
     if not facts["log"]:
         raise NotFound("nobody said where its log is ([attach] log)")
-    return {**facts, "argv": argv, "listens": listens(pid, family(pid))}
+    return {**facts, "argv": argv, "listens": listens(pid)}
 
 
 def main(request: str) -> None:

@@ -1,4 +1,4 @@
-"""Writes the system file that a Compose file stands for: complete after a first boot, or left for the user to fill in."""
+"""Writes the system file that a Compose file stands for: complete after a first boot, or left to fill in."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import members_of, project_of
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
-from onethrone.harness.systems.toml_system import schema, sources
+from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.nemesis.formatting import join_names
 
@@ -122,7 +122,7 @@ def completed(path: Path, keys: Recognized | None) -> bytes:
     """The system file in `path` with these keys, and with absolute paths, so that it works in any folder."""
     document = schema.read_document(path)
     file = schema.parse(document, path)
-    added: Document = {"name": file.name, "compose": str(sources.find(path, file.compose))}
+    added: Document = {"name": file.name, "compose": str(schema.compose_file_of(path))}
     for table, key in (("files", "from"), ("programs", "upload")):
         for name, entry in document.get(table, {}).items():
             if isinstance(entry, dict) and key in entry:

@@ -21,7 +21,7 @@ ENTRIES_MAX = 100
 """Maximum size, and number of files and folders, of a mount that travels."""
 _KERNEL = ("/proc", "/sys", "/dev")
 _ENGINES = ("/run/docker", "/run/podman", "/run/containerd", "/var/lib/docker", "/var/lib/containers")
-_SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"  # noqa: S108
+_SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"
 _PRIVATE = (".ssh", ".gnupg", ".aws", ".docker", ".kube", ".config", ".local", ".local/state", ".local/state/onethrone")
 
 

@@ -81,7 +81,7 @@ class ServiceLog:
     @property
     def format(self) -> LogFormat | None:
         """The format that recognizes most of its lines."""
-        return self._reading and self._reading.format
+        return self._reading.format if self._reading else None
 
     @property
     def cluster(self) -> str:

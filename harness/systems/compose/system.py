@@ -17,11 +17,10 @@ The rules:
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -31,11 +30,12 @@ from onethrone.checker.promises.interface import Need
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
-from onethrone.harness.systems import attached, container_on_host, notation, registry, services
+from onethrone.harness.systems import attached, notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import guess
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
+from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import (
     Ensemble,
     Profile,
@@ -49,13 +49,12 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.toml_system import claims, placeholders, programs, schema, sources
+from onethrone.harness.systems.toml_system import claims, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
 BOOT_BOUND_S = 120.0
 """The default of `boot_s`.  Nobody knows what an entrypoint does before it starts the server."""
@@ -91,7 +90,7 @@ def load_class(path: Path) -> type[System]:
 
 def project_of(file: SystemFile, path: Path) -> Project:
     """The Compose file that the system file in `path` names, if the two fit together.  Raises UsageError."""
-    project = compose_file.read(sources.find(path, file.compose))
+    project = compose_file.read(schema.compose_file_of(path, file.settings) or path)
     toml.refuse(path, list(_problems(file, project)))
     return project
 
@@ -295,14 +294,7 @@ class ComposeSystem(TomlSystem):
 
     def server(self, host: str) -> ServerSpec:
         one, own, file = self._members[host], super().server(host), self._file
-        server = replace(
-            own,
-            container=one.container,
-            aliases=(one.name, *one.aliases),
-            startup=services.startup_of(one),
-            data_dir=container_on_host.DATA_DIR,
-            user="",
-        )
+        server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
         if (built_in := self._built_in(host)) is None:
             return server
         base, assumed = built_in.server(host), self._assumed
@@ -336,12 +328,5 @@ class ComposeSystem(TomlSystem):
             create = partial(MemberLogParser, new_reader, self._assumed.group)
         return super()._parser(host, create)
 
-    def _configuration(self, host: str) -> dict[str, Any]:
-        return super()._configuration(host) | {"container": True}
-
-    def _unsupported_faults(self) -> Mapping[str, str]:
-        file = self._file
-        reasons = dict(super()._unsupported_faults())
-        if file.poll.command or file.clients:
-            reasons |= dict.fromkeys(("cut-clients", *TO_CLIENTS), "its commands' connections look like its clients'")
-        return reasons
+    def _container(self, host: str) -> Container:
+        return self._members[host].container

@@ -30,7 +30,7 @@ from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Port
+from onethrone.harness.systems.interface import Ensemble, Port
 from onethrone.harness.systems.lease import acts, stores
 from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
