@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import collections
 import hashlib
+import os
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Iterator
-from typing import Annotated, Literal
+import stat
+from collections.abc import Iterator, Mapping
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, field
 
-from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume
+from onethrone.harness.systems.compose.mounts import Tree
+from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
 
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""
@@ -21,7 +24,7 @@ _UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-
 _POLICIES = {"none": "no", "any": "always"}
 
 Name = Annotated[str, Meta(pattern=r"^\w[\w.-]{0,199}\Z")]
-Count = Annotated[int, Meta(ge=0, le=SERVICES_MAX)]
+Count = Annotated[int, Meta(ge=0, le=10_000)]
 
 
 class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -29,7 +32,7 @@ class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Mount(_Table, frozen=True):
-    type: Literal["bind", "volume", "tmpfs"]
+    type: str
     target: str
     source: str = ""
     read_only: bool = False
@@ -106,6 +109,7 @@ class Entry(_Table, frozen=True):
     domainname: str = ""
     container_name: str = ""
     links: list[str] = field(default_factory=list)
+    extra_hosts: list[str] = field(default_factory=list)
     networks: dict[str, _Network | None] = field(default_factory=dict)
     ports: list[_Port] = field(default_factory=list)
     expose: list[str] = field(default_factory=list)
@@ -125,6 +129,12 @@ class Entry(_Table, frozen=True):
     def replicas(self) -> int:
         return self.deploy.replicas if self.scale is None else self.scale
 
+    @property
+    def addresses(self) -> list[str]:
+        """Its static addresses."""
+        networks = filter(None, self.networks.values())
+        return [address for each in networks for address in (each.ipv4_address, each.ipv6_address) if address]
+
 
 class Model(_Table, frozen=True):
     """A whole project."""
@@ -143,6 +153,19 @@ class Model(_Table, frozen=True):
         count = self.services[service].replicas if service in self.services else 0
         return [service] if count == 1 else [f"{service}-{number}" for number in range(1, count + 1)]
 
+    def aliases_of(self, service: str, number: int) -> Iterator[str]:
+        """The names under which Docker would know this replica.  Some may be empty."""
+        entry = self.services[service]
+        yield from (service, entry.container_name or f"{self.name}-{service}-{number}", entry.hostname)
+        if entry.hostname and entry.domainname:
+            yield f"{entry.hostname}.{entry.domainname}"
+        for network in filter(None, entry.networks.values()):
+            yield from network.aliases
+        for other in self.services.values():
+            links, hosts = [link.partition(":") for link in other.links], [h.partition("=") for h in other.extra_hosts]
+            yield from (alias for target, _, alias in links if target == service)
+            yield from (alias for alias, _, address in hosts if address in entry.addresses)
+
     def mounts_of(self, service: str) -> Iterator[tuple[str, Mount, Content]]:
         """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
         entry = self.services[service]
@@ -160,17 +183,14 @@ class Model(_Table, frozen=True):
                 yield key, Mount("bind", target, grant.source, read_only=True), contents.get(grant.source, Content())
 
 
-def services(model: Model, path: str, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, Service]:
-    """A service for each container of the file `path`.
-
-    `locate` returns the path of some content on the controller, and whether that is a folder.
-    """
-    volumes = _volumes(model, locate)
+def services(model: Model, path: str, trees: Mapping[str, Tree]) -> dict[str, Service]:
+    """A service for each container of the file `path`.  `trees` has the mounts that travel, by their paths."""
+    volumes = _volumes(model, trees)
     return {
         own: Service(
             name=own,
             container=_container(model, name, volumes[name], path),
-            aliases=tuple(alias for alias in dict.fromkeys(_aliases(model, name, number)) if alias and alias != own),
+            aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             depends_on={
                 replica: dependency.condition
@@ -205,7 +225,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
     )
 
 
-def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dict[str, list[Volume]]:
+def _volumes(model: Model, trees: Mapping[str, Tree]) -> dict[str, list[Volume]]:
     """By service.  A volume or a folder is shared if it is mounted twice, and somebody can write to it."""
     mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
     uses: collections.Counter[str] = collections.Counter()
@@ -214,13 +234,19 @@ def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dic
     written = {mount.source for _, mount, _ in mounts if mount.source and not mount.read_only}
     volumes: dict[str, list[Volume]] = {name: [] for name in model.services}
     for name, mount, content in mounts:
-        source, is_folder = locate(content) if mount.type == "bind" else ("", True)
-        label = f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}" if source else mount.source
+        tree = trees.get(content.file, {})
+        if mount.type == "bind" and not content.file:
+            tree = {".": File(stat.S_IFREG | 0o444, content.content.encode(errors="surrogateescape"))}
+        source = "" if tree else content.file
+        is_folder = stat.S_ISDIR(tree["."].mode) if tree else not os.path.isfile(source)
+        is_plain = mount.type == "volume" and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)
+        label = mount.source if is_plain else f"folder-{hashlib.sha256(mount.source.encode()).hexdigest()[:8]}"
         is_shared = is_folder and mount.source in written and uses[mount.source] > 1
         volumes[name].append(
             Volume(
-                target=posixpath.normpath("/" + mount.target.lstrip("/")),
+                target=target_of(mount),
                 source=source,
+                files=tree,
                 name=label * is_shared,
                 read_only=mount.read_only,
                 tmpfs=mount.type == "tmpfs",
@@ -229,16 +255,9 @@ def _volumes(model: Model, locate: Callable[[Content], tuple[str, bool]]) -> dic
     return volumes
 
 
-def _aliases(model: Model, name: str, number: int) -> Iterator[str]:
-    """The names under which Docker's resolver would know this replica."""
-    entry = model.services[name]
-    yield from (name, entry.container_name or f"{model.name}-{name}-{number}", entry.hostname)
-    if entry.hostname and entry.domainname:
-        yield f"{entry.hostname}.{entry.domainname}"
-    for network in filter(None, entry.networks.values()):
-        yield from network.aliases
-    links = (link.partition(":") for other in model.services.values() for link in other.links)
-    yield from (alias for target, _, alias in links if target == name)
+def target_of(mount: Mount) -> str:
+    """Its absolute path in the container."""
+    return posixpath.normpath("/" + mount.target.lstrip("/"))
 
 
 def _ports(entry: Entry) -> Iterator[int]:

@@ -30,7 +30,7 @@ from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Port
+from onethrone.harness.systems.interface import Ensemble, Port
 from onethrone.harness.systems.lease import acts, stores
 from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
@@ -242,7 +242,7 @@ def store_file(
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
     schema.copy(source, target, settings)
-    if store := store_file(toml.read(source, noun="system file"), source, settings):
+    if store := store_file(schema.document_of(source), source, settings):
         copied = _store_copy(target, store.name)
         copied.parent.mkdir(parents=True, exist_ok=True)
         version = {"version": store.version} if store.version else {}
@@ -259,11 +259,13 @@ def setting_in(value: object) -> str:
 
 
 def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
-    """The hosts of a system for which none are given, such as "lab:4".  Empty unless it has a store.
+    """The hosts of a system for which none are given, such as "lab:4".  Empty if any number will do.
 
     `changes` are settings, each KEY=VALUE.  Raises UsageError for an invalid file.
     """
-    if not registry.is_lease(path := notation.file_in(system)):
+    if registry.is_compose(path := notation.file_in(system)):
+        return f"lab:{registry.create(os.path.abspath(path), None, Ensemble({})).profile().fixed_hosts}"
+    if not registry.is_lease(path):
         return ""
     document = toml.read(Path(path), noun="system file")
     defaults = parse(document, Path(path)).settings

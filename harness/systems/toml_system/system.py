@@ -255,9 +255,9 @@ class TomlSystem:
     def _programs(self) -> list[Program]:
         return [program for program in self._file.programs.values() if not (self._attached and program.image)]
 
-    def _parser(self, host: str) -> PatternLogParser:
+    def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
         file = self._file
-        return PatternLogParser(
+        return create(
             host,
             self.names,
             self._pattern_set("patterns", file.log_patterns, host),
