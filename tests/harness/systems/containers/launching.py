@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from onethrone.harness.hosts.provision import linux
 from onethrone.harness.systems import container_on_host, containers, programs
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Command, ServerSpec
@@ -18,7 +19,7 @@ from onethrone.harness.systems.program_cache import Platform
 from tests.support.lab_runs import until
 
 DEADLINE_S = 60
-_OFFLINE = ("unshare", "--net", "--")
+_AS_ON_A_HOST = ("env", f"PATH={linux.PATH}", "unshare", "--net", "--")
 
 
 @dataclass(frozen=True)
@@ -38,7 +39,7 @@ class Installed:
 
     def start(self, *argv: str) -> subprocess.Popen[bytes]:
         with (self.folder / "server.log").open("ab") as log:
-            command = [*_OFFLINE, *container_on_host.launcher(str(self.folder), "run"), *argv]
+            command = [*_AS_ON_A_HOST, *container_on_host.launcher(str(self.folder), "run"), *argv]
             return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def run(self, *argv: str) -> tuple[int, str]:
@@ -65,7 +66,7 @@ class Installed:
             launcher.wait(DEADLINE_S)
 
     def exec(self, *argv: str) -> subprocess.Popen[str]:
-        command = containers.exec_command(str(self.folder), argv)
+        command = [*_AS_ON_A_HOST, *containers.exec_command(str(self.folder), argv)]
         return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
