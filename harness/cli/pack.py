@@ -31,5 +31,5 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
     Every command that takes a run also takes this file, and unpacks it next to itself.
     """
     click.echo(packed_run.pack(run, out))
-    for path in dict.fromkeys(record.origin for record in programs.recorded(run) if record.source == "upload"):
+    for path in dict.fromkeys(record.origin for record in programs.recorded(run) if record.is_local):
         click.echo(f"onethrone: the pack does not include {path}; send that separately", err=True)

@@ -61,6 +61,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Custom promises, as references (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
     """Gray faults under which an outage leaves the run valid, besides those that the system lists."""
+    images: tuple[str, ...] | None = None
+    """The digests that tags had in a registry, as `NAME:TAG@sha256:HASH`.  A run adds them, and a rerun obeys them."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()

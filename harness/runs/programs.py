@@ -9,6 +9,7 @@ The rules:
 1.  Each host gets the build for its own architecture and Python.  It is sent only if the host does not have it yet.
 2.  Programs are checked as the user that runs them.  One error names the problems of all hosts.
 3.  The history records the origin and the hash of every fetched program, never the program itself.
+4.  The plan records the digest of every image from a registry, so a rerun gets the same one even if its tag has moved.
 """
 
 from __future__ import annotations
@@ -65,7 +66,10 @@ class UnrunnableCommand(UsageError):
 
 
 class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An entry of `programs` in the `run` op.  `source` is conda, pypi or upload, and `origin` a package or a path."""
+    """An entry of `programs` in the `run` op.  `source` is one of SOURCES, and `origin` its value.
+
+    The `sha256` of an image is its id.  Its `version` is its digest in the registry, if it came from one.
+    """
 
     name: str
     source: str
@@ -75,6 +79,11 @@ class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     hosts: tuple[str, ...] = ()
     original_sha256: str = ""
     """In a rerun, the hash that the same version had in the original run, if that was another one."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether another machine cannot fetch it."""
+        return self.source == "upload" or (self.source == "image" and not self.version)
 
 
 @dataclass
@@ -109,11 +118,17 @@ def require_files(system: System, hosts: Iterable[str]) -> None:
 
 @contextlib.contextmanager
 def installed(
-    remotes: Mapping[str, Remote], privilege: Mapping[str, str], system: System, directory: str, progress: Progress
+    remotes: Mapping[str, Remote],
+    privilege: Mapping[str, str],
+    system: System,
+    directory: str,
+    progress: Progress,
+    pins: Sequence[str] = (),
 ) -> Iterator[dict[str, HostPrograms]]:
     """The system's programs by host, ready to run for as long as the block lasts.
 
-    `directory` holds the folders of runs on each host.  Raises UnavailableProgram and HostError.
+    `directory` holds the folders of runs on each host, and `pins` are the plan's `images`.
+    Raises UnavailableProgram and HostError.
     """
     require_files(system, remotes)
     hosts = {
@@ -122,20 +137,21 @@ def installed(
     }
     with contextlib.ExitStack() as stack:
         fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
-        _fetch(list(fetching.values()), stack)
+        _fetch(list(fetching.values()), pins, stack)
         _upload(fetching, progress)
         _check(hosts)
         yield hosts
 
 
-def _fetch(hosts: Sequence[HostPrograms], stack: contextlib.ExitStack) -> None:
+def _fetch(hosts: Sequence[HostPrograms], pins: Sequence[str], stack: contextlib.ExitStack) -> None:
     platforms = signals.thread_map(lambda host: host.store.platform(), hosts, CONNECTING_AT_ONCE)
-    trees: dict[tuple[Program, program_cache.Platform], Tree] = {}
+    trees: dict[tuple[Program | str, program_cache.Platform], Tree] = {}
     for host, platform in zip(hosts, platforms, strict=True):
         for program in (program for program in host.programs if program.is_fetched):
-            if (program, platform) not in trees:
-                trees[program, platform] = stack.enter_context(fetched(program, platform))
-            host.trees[program] = trees[program, platform]
+            key = (program.image or program, platform)  # one image for all its names, even if its tag moves now
+            if key not in trees:
+                trees[key] = stack.enter_context(fetched(program, platform, pins))
+            host.trees[program] = trees[key]
 
 
 def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
@@ -257,6 +273,12 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
     return [msgspec.structs.replace(record, hosts=tuple(names)) for record, names in hosts_of.items()]
 
 
+def pins(hosts: Mapping[str, HostPrograms]) -> tuple[str, ...]:
+    """The plan's `images`: each tag that a registry has resolved, with its digest."""
+    images = {(program.image, tree.version) for host in hosts.values() for program, tree in host.trees.items()}
+    return tuple(sorted(f"{image}@{digest}" for image, digest in images if image and digest and "@" not in image))
+
+
 def recorded(run: Path) -> list[ProgramRecord]:
     """The programs in a run's history; none if the folder has no readable history."""
     try:
@@ -269,8 +291,11 @@ def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[Progr
     """Set `original_sha256` in each record whose version had another hash in that run, if the folder is a run."""
     originals = recorded(original_run)
 
+    def release(record: ProgramRecord) -> tuple[str, str]:
+        return record.name, "" if record.source == "image" else record.version
+
     def original_sha256(record: ProgramRecord) -> str:
-        hashes = [old.sha256 for old in originals if (old.name, old.version) == (record.name, record.version)]
+        hashes = [old.sha256 for old in originals if release(old) == release(record)]
         return hashes[0] if hashes and record.sha256 not in hashes else ""
 
     return [msgspec.structs.replace(record, original_sha256=original_sha256(record)) for record in records]

@@ -346,9 +346,13 @@ class _Run:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
             with (
-                programs.installed(cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress) as ready,
+                programs.installed(
+                    cluster.remotes, cluster.privilege, system, plan.hosts.directory, progress, plan.images or ()
+                ) as ready,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):
+                if pins := programs.pins(ready):
+                    save_plan(plan.replace(images=pins), folder)
                 releases.fetch(schedule.faults)
                 needed = dataclasses.replace(cluster, capabilities=capabilities, programs=ready)
                 with contextlib.closing(Recorder(folder.history)) as recorder:

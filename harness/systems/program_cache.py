@@ -25,6 +25,7 @@ import os
 import re
 import subprocess
 import tarfile
+import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -139,23 +140,25 @@ def _pack(tree: Tree, path: Path) -> None:
 
 
 def _failure_of(command: Sequence[str]) -> str:
-    """The last line of a command that fails, or else ""."""
+    """The first error of a command that fails, or else ""."""
     try:
-        done = subprocess.run(command, capture_output=True, timeout=DEADLINE_S, check=False)
+        # Not a pipe: an `unshare` that the kernel refuses leaves a child that would hold it open.
+        with tempfile.TemporaryFile("r+", errors="replace") as errors:
+            status = subprocess.run(command, stderr=errors, timeout=DEADLINE_S, check=False).returncode
+            errors.seek(0)
+            return (errors.readline(300).strip() or f"exit status {status}") if status else ""
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
-    last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-    return (last_line or f"exit status {done.returncode}") if done.returncode else ""
 
 
-def _delete(folder: Path) -> None:
-    """Remove as much of a folder as we can.  An image's files may be nested deeply, and belong to subordinate ids."""
+def _delete(folder: Path) -> bool:
+    """Remove a folder, if we can.  An image's files may be nested deeply, and belong to subordinate ids."""
     try:
         folder.rmdir()
     except OSError:
         command = ["rm", "-rf", "--", str(folder)]
-        if _failure_of(command) and not _failure_of(["unshare", "--user", "true"]):  # see `require_user_namespace`
-            _failure_of(as_root(*command))
+        return not (_failure_of(command) and _failure_of(as_root(*command)))
+    return True
 
 
 def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -185,7 +188,8 @@ def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
         if not _lock(folder, fcntl.LOCK_EX, attempt):
             return False
         if any(folder.iterdir()):  # its last owner was killed
-            _delete(folder)
+            if not _delete(folder):
+                raise OSError(f"{folder} cannot be removed")
             return False
         stack.push(attempt.pop_all())
     return True

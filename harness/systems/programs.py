@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from onethrone.harness.systems import conda, pypi, uploads
@@ -42,17 +42,17 @@ def problems(program: Program) -> Iterator[str]:
         yield "a path cannot contain a null character"
 
 
-def fetched(program: Program, host: Platform) -> contextlib.AbstractContextManager[Tree]:
+def fetched(program: Program, host: Platform, pins: Sequence[str] = ()) -> contextlib.AbstractContextManager[Tree]:
     """The tree of a program that `is_fetched`, for such a host.  It stays in the cache while the block lasts.
 
-    Raises UnavailableProgram, and UsageError if the cache cannot be written.
+    `pins` are a plan's `images`.  Raises UnavailableProgram, and UsageError if the cache cannot be written.
     """
     for problem in problems(program):
         raise UnavailableProgram(problem, where=program.name)
     if program.conda:
         return conda.fetched(program.conda, program.version, host)
     if program.image:
-        return images.fetched(program.image, host.machine)
+        return images.fetched(program.image, host.machine, pins)
     if program.pypi:
         request = ["pypi", program.pypi, program.version, *host]
         return cached(program.pypi, request, functools.partial(pypi.install, program.pypi, program.version, host))

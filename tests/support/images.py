@@ -88,6 +88,14 @@ class Layer:
         return cls(gzip.compress(tar, level, mtime=0), _digest(tar))
 
 
+def zeros(size: int, first: Iterable[Member] = ()) -> Layer:
+    """A decompression bomb: these members, and a file of `size` zeros.  Its `diff_id` is wrong."""
+    header = member("zeros", size=size)[0].tobuf()
+    before = b"".join(info.tobuf() + data + bytes(-len(data) % tarfile.BLOCKSIZE) for info, data in first)
+    part = 4 << 20
+    return Layer(gzip.compress(before + header) + gzip.compress(bytes(part)) * (size // part), _digest(header))
+
+
 @dataclass(frozen=True)
 class Image:
     """`config` has Docker's keys, such as Entrypoint, Cmd, Env, User, WorkingDir, Volumes and Healthcheck."""

@@ -1,7 +1,7 @@
 """Images in a registry, with the user's login.
 
 skopeo finds the logins of `docker login` and `podman login` by itself, with one exception: Docker's `credsStore`.  So
-we ask Docker's credential helpers, and hand their answer to skopeo in memory.
+we ask Docker's credential helpers, and hand their answer to skopeo in a file without a name.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import json
 import os
 import re
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -52,7 +53,7 @@ def pull(space: Workspace, reference: Reference, machine: str, tree: Path) -> Co
 @contextlib.contextmanager
 def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[unpacking.Source]:
     options = ["tls-verify=false"] if reference.is_on_loopback else []
-    with open(os.memfd_create("login"), "w") as file:
+    with tempfile.TemporaryFile("w", dir=space.folder) as file:
         if login := _login_from_helper(reference.registry):
             json.dump({"auths": {reference.registry: login}}, file)
             file.flush()

@@ -38,7 +38,6 @@ REFRESH_S = 10
 """The same for a tag whose last digest we know."""
 DOCKER_HUB_REFRESH_S = 3600
 """Seconds between two questions to Docker Hub about a tag.  It counts each as a pull, and a campaign has many runs."""
-_PODMAN_STORES = ("~/.local/share/containers/storage", "~/.config/containers/storage.conf")
 
 Fetched = contextlib.AbstractContextManager[Tree]
 
@@ -49,9 +48,10 @@ def problems(image: str) -> Iterator[str]:
         yield f"image needs a name such as quay.io/coreos/etcd:v3.5.21, or the path of an archive, not {image!r}"
 
 
-def fetched(image: str, machine: str) -> Fetched:
+def fetched(image: str, machine: str, pins: Sequence[str] = ()) -> Fetched:
     """The tree of an image for hosts with this `uname -m`.  It stays in the cache while the block lasts.
 
+    One of `pins` may give its tag a digest, as `IMAGE@sha256:HASH`.  That replaces only the question to the registry.
     Raises UnavailableProgram, and UsageError if the cache cannot be written.
     """
     for problem in problems(image):
@@ -61,7 +61,8 @@ def fetched(image: str, machine: str) -> Fetched:
     for engine in _engines():
         if image_id := _id_in_store(engine, image, machine):
             return _from_store(engine, image, image_id, machine)
-    return _from_registry(image, name, machine)
+    matches = (re.fullmatch(f"{re.escape(image)}@({reference.DIGEST})", pin) for pin in pins)
+    return _from_registry(image, name, machine, next((match[1] for match in matches if match), ""))
 
 
 def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Workspace, Path], Contents]) -> Fetched:
@@ -77,9 +78,10 @@ def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Wor
 
 
 def _from_archive(path: Path, machine: str) -> Fetched:
-    if not os.path.isfile(path):
+    if not (os.path.isfile(path) and os.access(path, os.R_OK)):
         raise UnavailableProgram(
-            f"there is no archive of an image at {path}", remedy=f"To make one, run: docker save --output {path} IMAGE"
+            f"there is no archive of an image that you can read at {path}",
+            remedy=f"To make one, run: docker save --output {path} IMAGE",
         )
     status = path.stat()
     request = [str(path), f"{status.st_ino} {status.st_size} {status.st_ctime_ns}", machine]
@@ -90,9 +92,13 @@ def _engines() -> Iterator[str]:
     """Those that may have a store.  podman would create one, and leave a process behind."""
     if shutil.which("docker"):
         yield "docker"
-    stores = [*map(os.path.expanduser, _PODMAN_STORES), os.environ.get("CONTAINERS_STORAGE_CONF", "")]
-    stores += [f"{os.environ.get('XDG_DATA_HOME', '/nowhere')}/containers/storage"]
-    if shutil.which("podman") and (os.geteuid() == 0 or any(map(os.path.exists, stores))):
+    data = "/var/lib" if os.geteuid() == 0 else os.environ.get("XDG_DATA_HOME") or "~/.local/share"
+    signs = [
+        f"{data}/containers/storage",
+        "~/.config/containers/storage.conf",
+        os.environ.get("CONTAINERS_STORAGE_CONF", ""),
+    ]
+    if shutil.which("podman") and any(os.path.exists(os.path.expanduser(sign)) for sign in signs):
         yield "podman"
 
 
@@ -120,22 +126,36 @@ def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched
 
 
 @contextlib.contextmanager
-def _from_registry(image: str, name: Reference, machine: str) -> Iterator[Tree]:
-    pinned = name.at(name.digest or _digest_of_tag(image, name, machine))
-    request = [pinned.digest, machine]
-    with _cached(image, "", request, lambda space, tree: registry.pull(space, pinned, machine, tree)) as tree:
-        yield tree
+def _from_registry(image: str, name: Reference, machine: str, pin: str) -> Iterator[Tree]:
+    def at(digest: str) -> Tree:
+        return stack.enter_context(
+            _cached(
+                image, "", [digest, machine], lambda space, tree: registry.pull(space, name.at(digest), machine, tree)
+            )
+        )
+
+    with contextlib.ExitStack() as stack:
+        tree = at(name.digest) if name.digest else None
+        if pin and not tree:
+            try:
+                tree = at(pin)
+                progress.current().log(f"using {image} as `images` in the plan has it, {pin[:19]}")
+            except UnavailableProgram as error:
+                progress.current().log(f"{pin[:19]} of the plan is not available, so the tag decides: {error.message}")
+        yield tree or _at_tag(image, name, machine, at)
 
 
-def _digest_of_tag(image: str, name: Reference, machine: str) -> str:
+def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]) -> Tree:
     key = hashlib.sha256(str(name).encode()).hexdigest()[:32]
     with program_cache.workspace(f"tag-{key}", image) as folder:
         record = program_cache.subfolder("tags") / key
         last = files.read_record(record, str) or ""
-        if last and name.registry == reference.DOCKER_HUB:
-            if 0 <= time.time() - record.stat().st_mtime < DOCKER_HUB_REFRESH_S:
-                return last
-            record.touch()
+        if (
+            last
+            and name.registry == reference.DOCKER_HUB
+            and 0 <= time.time() - record.stat().st_mtime < DOCKER_HUB_REFRESH_S
+        ):
+            return at(last)
         try:
             with progress.working(f"asking {name.registry} for {image}"):
                 digest = registry.digest_of(Workspace(folder, image), name, machine, REFRESH_S if last else ANSWER_S)
@@ -143,6 +163,7 @@ def _digest_of_tag(image: str, name: Reference, machine: str) -> str:
             if not last:
                 raise
             progress.current().log(f"{name.registry} did not confirm {image}, so it stays {last[:19]}")
-            return last
+            digest = last
+        tree = at(digest)
         files.write_atomically(record, f'"{digest}"'.encode())
-        return digest
+        return tree

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.common import user_namespace
+from onethrone.harness.common import files, user_namespace
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
@@ -31,6 +31,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686"
 """Go's names, by `uname -m`, where they differ."""
 _ALSO_RUNS = {"amd64": "386", "arm64": "arm"}
 _POLICIES = ("~/.config/containers/policy.json", "/etc/containers/policy.json")
+_COMPRESSORS = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
 _LAYOUT = "layout:image"
 
 
@@ -81,7 +82,7 @@ def require_root(space: Workspace) -> None:
     try:
         space.run("true", root=True, at_most_s=60)
     except (ToolFailed, FileNotFoundError) as error:
-        remedy = "`onethrone doctor` says what forbids it."
+        remedy = "`onethrone hosts check --hosts lab:3` says what forbids it."
         if not shutil.which("newuidmap"):
             remedy = "Install newuidmap, as root: apt-get install uidmap"
         raise UnavailableProgram(
@@ -140,8 +141,13 @@ def wrong_platform(subject: str, machine: str, detail: str = "") -> UnavailableP
 
 def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> Contents:
     """Like `unpack`, for what `docker save` or `podman save` wrote, perhaps compressed."""
-    (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
+    with files.open_file(archive) as file:
+        head = file.read(8)
     try:
+        if program := next((name for magic, name in _COMPRESSORS.items() if head.startswith(magic)), ""):
+            space.run("sh", "-c", f'exec {program} -d <"$0" >archive', str(archive))  # skopeo 1.9 fails at this
+        else:
+            (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
         names = space.run("tar", "--list", "--file=archive").split(b"\n")
         if {b"manifest.json", b"./manifest.json"} & set(names):
             return unpack(space, Source("docker-archive:archive"), machine, tree)
