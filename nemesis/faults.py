@@ -16,6 +16,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
     {"cpu": [hosts]}            it runs for only a share of its time
     {"disk": [hosts]}           its disk takes no writes, or is slow
     {"data": [hosts]}           it may lose what it had stored
+    {"names": {a: [b]}}         a gets no answer, a late one or a wrong one when it looks up b, which may be itself
 
 The rules:
 
@@ -50,7 +51,18 @@ import msgspec
 from onethrone.nemesis import grudges, kinds, targets
 from onethrone.nemesis.kinds import backends
 from onethrone.nemesis.kinds.backends import Backend
-from onethrone.nemesis.kinds.interface import CONVERGED, Draw, Effects, Fault, FaultError, Kind, Param, Request, When
+from onethrone.nemesis.kinds.interface import (
+    CONVERGED,
+    Change,
+    Draw,
+    Effects,
+    Fault,
+    FaultError,
+    Kind,
+    Param,
+    Request,
+    When,
+)
 from onethrone.nemesis.targets import ClusterView
 
 _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
@@ -166,7 +178,7 @@ def kind_hint(word: str) -> str:
     harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
-    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as DNS or new members)"
+    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as new members)"
 
 
 def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
@@ -213,25 +225,33 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         return self.kind.effects(self.hosts, self.grudge, self.fault.params)
 
     @property
+    def change(self) -> Change | None:
+        """Its step between start and stop, if it has one."""
+        return self.kind.change(self.fault, self.hosts, self.grudge)
+
+    @property
     def limited_effects(self) -> Effects:
         """What counts against the limits (`nemesis.limits`)."""
         return self.effects or ([{"down": list(self.hosts)}] if self.kind.hides_server else [])
 
     def value(self, step: str) -> dict[str, Any]:
-        """The value of the history op for `step`: "start" or "stop"."""
+        """The value of the history op for `step`: "start", "change" or "stop"."""
         fault = self.fault
         value: dict[str, Any] = {"fault": fault.id, "step": step, "hosts": list(self.hosts)}
         if fault.targets:
             value["targets"], value["reason"] = list(self.targets), self.reason
         if fault.shape:
             value["shape"] = fault.shape
-        if self.grudge:
+        if self.grudge and not any("names" in effect for effect in self.effects):  # readers take it for cut links
             value["grudge"] = self.grudge
+        if self.kind.moves:
+            value["moved"] = list(self.hosts)
         value |= fault.params
         value |= self.kind.history_fields(fault.params)
         if (size := self.kind.size(fault.params)) is not None and step == "start":
             value["size"] = {name: round(amount, 9) for name, amount in size.items()}
-        value["effects"] = self.effects if step == "start" else []
+        change = self.change if step == "change" else None
+        value["effects"] = self.effects if step == "start" else change.effects if change else []
         return value
 
     def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
@@ -350,6 +370,9 @@ def _check_params(fault: Fault, kind: Kind) -> None:
 def _value_problem(param: Param, value: Any) -> str:
     if param.choices:
         return "" if value in param.choices else f"is none of: {', '.join(param.choices)}"
+    if param.target:
+        problem = targets.problem(value) if isinstance(value, str) and value else "it needs a text such as followers"
+        return problem and f"is not a target: {problem}"
     if param.text:
         return "" if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
     is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
@@ -364,7 +387,13 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         stores = [server for server in view.servers if server not in view.candidates]
-        return ResolvedFault(fault, hosts, hosts, reason, KINDS[fault.kind].grudge(hosts, stores, view.candidates))
+        if name := KINDS[fault.kind].target_param:
+            others = _others(fault.params[name], view, rng) if name in fault.params else stores or view.servers
+            if hosts and not others:
+                return ResolvedFault(fault, (), (), f"{name} = {fault.params[name]}")
+            return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
+        hosts, grudge = KINDS[fault.kind].aim(fault.params, hosts, view, rng)
+        return ResolvedFault(fault, hosts, hosts, reason, grudge)
     if fault.targets and fault.targets not in targets.TARGETS and not hosts:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
@@ -372,6 +401,11 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
         fault.shape, hosts if names_both_ends else _within_shape(fault.shape, view, hosts), hosts, rng
     )
     return ResolvedFault(fault, tuple(server for server in view.servers if server in links), hosts, reason, links)
+
+
+def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]:
+    """The servers that a parameter names.  Nothing is done on their hosts, so they may be broken or protected."""
+    return targets.pick(target, msgspec.structs.replace(view, broken=frozenset(), protected=frozenset()), rng).hosts
 
 
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:

@@ -41,6 +41,7 @@ from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
+from onethrone.nemesis.injector.resolver import name_of
 from onethrone.nemesis.limits import Limits
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
@@ -100,9 +101,9 @@ def system_name(plan: Plan) -> str:
 
 
 def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble:
-    """Who takes part; without `nodes`, as it is known before there are hosts."""
+    """Who takes part; without `nodes`, as it is known before there are hosts, which may have names."""
     if nodes is None:
-        nodes = {name: Node(name, sid) for sid, name in enumerate(host_names(plan), 1)}
+        nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(host_names(plan), 1)}
     ensemble = plan.ensemble
     return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug)
 
@@ -127,13 +128,21 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
     return system.server(host_names(plan)[0]).events
 
 
+def hosts_of_services(plan: Plan) -> dict[str, str]:
+    """The host of each member of a Compose file, by its name.  Empty for any other system.  Raises UsageError."""
+    systems = system_of(plan).profile().systems if registry.is_compose(plan.system) else {}
+    return {name: host for host, name in systems.items()}
+
+
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
-    """The number of hosts for a store and its candidates; 0 for a system without a lease.  Raises UsageError."""
-    return (
-        registry.create(system, settings, Ensemble({})).profile().candidate_traits.usual_hosts
-        if registry.is_lease(system)
-        else 0
-    )
+    """The number of hosts for a store and its candidates, or for a Compose file's members.  Otherwise 0.
+
+    Raises UsageError.
+    """
+    if not (registry.is_lease(system) or registry.is_compose(system)):
+        return 0
+    profile = registry.create(system, settings, Ensemble({})).profile()
+    return profile.fixed_hosts or profile.candidate_traits.usual_hosts
 
 
 def time_limit_s(plan: Plan, system: System) -> float:

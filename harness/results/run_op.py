@@ -71,6 +71,7 @@ def run_value(
         "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
+        **({"assumptions": list(profile.assumptions)} if profile.assumptions else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
@@ -101,7 +102,8 @@ def _claims_by_bound(profile: Profile) -> dict[str, PromiseClaim]:
 def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
     node = ensemble.nodes[host]
     system = {"system": profile.systems[host]} if host in profile.systems else {}
-    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **system}
+    name = {"name": node.name} if node.name and node.address else {}
+    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **name, **system}
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:

@@ -37,7 +37,8 @@ from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.schema import KnownLimit, LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.systems.containers import Container
+from onethrone.harness.systems import container_on_host
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -68,14 +69,22 @@ class Node:
     Attributes:
         host: The name of its host, such as `n1`.  A host runs one server, so this also names the server.
         sid: Its server id in the history, counting from 1.
-        address: The address at which its peers reach it.  Empty before hosts exist.
+        address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
+            host puts the new one in its place in the server's own command and files.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
+        name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
 
     host: str
     sid: int
     address: str = ""
     directory: str = ""
+    name: str = ""
+
+    @property
+    def peer_name(self) -> str:
+        """What peers should write before `:PORT`: the name if there is one, or else `peer_address`."""
+        return self.name or self.peer_address
 
     @property
     def peer_address(self) -> str:
@@ -101,6 +110,7 @@ class Ensemble:
         found_names: The names that servers have given themselves at run time, by host.  Log parsers fill it in.
         is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
             `Node.address`, too.
+        owners: For each address that a `new-address` fault has given out so far, its host.  See `host_at`.
     """
 
     nodes: Mapping[str, Node]
@@ -110,6 +120,19 @@ class Ensemble:
     bug: str = ""
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
     is_store: bool = False
+    owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+
+    def host_at(self, address: str) -> str | None:
+        """Find the host of an address in a log.  Call it for each line, since hosts may move.
+
+        Args:
+            address: An IP address.
+
+        Returns:
+            The host that has it now, or else had it last.  None if it is not one of this ensemble's.
+        """
+        host = self.owners.get(address) or next((n.host for n in self.nodes.values() if n.address == address), None)
+        return host if host in self.nodes else None
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Translate host names to server ids.
@@ -317,10 +340,14 @@ class Profile:
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
-        systems: In a mixed ensemble, the title of each host's system.
+        systems: What runs on each host, if that differs: the title of its system, or its Compose service.
+        fixed_hosts: The number of hosts that it needs, if no other number will do.
+        assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
+        services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
+            than the plan names.  It is in no `Ensemble`, no promise covers it, and no fault hits it.
     """
 
     name: str
@@ -338,9 +365,12 @@ class Profile:
     complete_reports: bool = False
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
+    fixed_hosts: int = 0
+    assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
+    services: Sequence[ServerSpec] = ()
 
     @property
     def election(self) -> ElectionKind:
@@ -445,6 +475,7 @@ class Program:
         image: The reference of its image, or the absolute path of an archive of one.
         version: The release to fetch.  Empty for the one that is newest when it is first fetched.
         user: The user that runs it.
+        is_data: Whether it only has to be on the hosts, like the source of a volume.  It is on no search path.
     """
 
     name: str
@@ -455,6 +486,7 @@ class Program:
     version: str = ""
     user: str = "root"
     image: str = ""
+    is_data: bool = False
 
     @property
     def is_fetched(self) -> bool:
@@ -521,6 +553,25 @@ hosts search for them.  `(("became leader", "term"),)` is one line that contains
 
 
 @dataclass(frozen=True, kw_only=True)
+class Startup:
+    """When a server or a service starts.  The fields mean what they do in a Compose file.
+
+    Attributes:
+        name: What `depends_on` calls it.  Default: its host.
+        depends_on: By name, what must be true of other servers and services before its first start.  A restart waits
+            for nothing.
+        healthcheck: A command that runs on its host for as long as it does.  Default: the check of its container.
+        restart: Whether it is started again when it exits by itself: `no`, `always`, `unless-stopped`, `on-failure`, or
+            `on-failure:COUNT`.  Once the cluster has formed, a server's exit still breaks `no-crash`.
+    """
+
+    name: str = ""
+    depends_on: Mapping[str, Condition] = field(default_factory=dict)
+    healthcheck: HealthCheck | None = None
+    restart: str = "no"
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerSpec:
     """How the server on one host runs.  Paths are relative to `Node.directory`, and commands run on that host.
 
@@ -537,8 +588,9 @@ class ServerSpec:
             `("prlimit", "--nofile=256", "--")`.  The server starts through them.
         logs: The files to copy into the run's folder when the run finishes.
         data_dir: The directory in which it stores everything.  Faults of disks and data need this.
+        generated_files: Configuration files that its command creates, and that may have `Node.address`.
         own_logs: The files that the server logs to, and from which its log is fed.  No fault changes them.
-        hostname: The DNS name by which its peers know it.  Empty if they use `Node.address`.
+        hostname: The DNS name by which its peers know it, usually `Node.name`.  Empty if they use `Node.address`.
         client_port: Its port for clients, if that is not `Profile.client_port`.
         user: The user that runs it and the commands that poll it, if not root.  `cut-clients` spares that user.
         unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
@@ -567,8 +619,14 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.
-        aliases: More DNS names of its host, such as those of a Compose service.
+        container: The container in which the server runs, if it does.  Its image and its volumes' sources join
+            `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
+            replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
+            supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
+            commands run on the host, too, and reach into the container with `containers.exec_command`.  With
+            `data_dir="container/data"`, faults hit its volumes and its writable layer.
+        aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
+        startup: What it waits for, and what restarts it.
     """
 
     identity: str
@@ -579,6 +637,7 @@ class ServerSpec:
     wrappers: Sequence[Sequence[str]] = ()
     logs: Sequence[str] = ()
     data_dir: str = ""
+    generated_files: Sequence[str] = ()
     own_logs: Sequence[str] = ()
     hostname: str = ""
     client_port: int = 0
@@ -598,16 +657,24 @@ class ServerSpec:
     check_log: Sequence[str] = ()
     container: Container | None = None
     aliases: Sequence[str] = ()
+    startup: Startup = field(default_factory=Startup)
 
     @property
     def argv(self) -> list[str]:
         """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
-        return [*self.command.argv, *wrappers] if self.command.takes_wrappers else [*wrappers, *self.command.argv]
+        if self.command.takes_wrappers:
+            return [*self.command.argv, *wrappers]
+        launcher = container_on_host.launcher(self.command.cwd, "run") if self.container else []
+        return [*wrappers, *launcher, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        if container := self.container:
+            own = [Program(container.name, image=container.image)]
+            own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
+            return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:
             return self.programs
         name = self.command.argv[0] if self.command.argv else "sh"
@@ -623,7 +690,8 @@ class ServerSpec:
         Raises:
             UsageError: A file is not available, such as the program of a release.
         """
-        return {path: content() if callable(content) else content for path, content in self.files.items()}
+        files = {**self.files, **(self.container.files(self.command.env) if self.container else {})}
+        return {path: content() if callable(content) else content for path, content in files.items()}
 
 
 # ---- the system ------------------------------------------------------------------------------------------------------

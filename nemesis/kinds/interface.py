@@ -36,6 +36,7 @@ import msgspec
 
 from onethrone.nemesis.formatting import describe_links, describe_packets, join_names
 from onethrone.nemesis.kinds.backends import NFT, Backend
+from onethrone.nemesis.targets import ClusterView
 
 Params = dict[str, Any]
 Request = dict[str, Any]
@@ -47,9 +48,12 @@ POWER_COMMAND = "power-command"
 CONVERGED = "converged"
 """The condition that a fault or a recovery phase can wait for."""
 
+ENDLESS_S = 7 * 86_400.0
+"""The `for_s` of a fault that lasts until a test stops it.  No schedule is longer."""
+
 Effects = list[dict[str, Any]]
 
-EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu")
+EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu", "names")
 """The effects that the checkers know (`nemesis.faults` says what each means)."""
 LINK_EFFECTS = ("drops", "degraded")
 STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock", "cpu": "poor"}
@@ -153,6 +157,7 @@ class Param(NamedTuple):
         optional: Whether a fault may leave it out.
         text: If it is free text, a regular expression that all of it must match.
         whole: Whether it is a whole number that names something, such as a port.  The shrinker does not round it.
+        target: Whether it is a target of `nemesis.targets`: the servers that the grudge lists for each host.
     """
 
     doc: str
@@ -162,6 +167,7 @@ class Param(NamedTuple):
     optional: bool = False
     text: str = ""
     whole: bool = False
+    target: bool = False
 
 
 PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
@@ -188,6 +194,20 @@ class FaultTemplate(NamedTuple):
     high: float = 1.0
     variant: str = ""
     rank: int = 100
+
+
+class Change(NamedTuple):
+    """A step after which a fault has other effects.
+
+    Attributes:
+        after_s: Seconds from its verified start.  If the fault stops earlier, there is no such step.
+        requests: What hosts have to do then, by host.
+        effects: Its effects from then on.
+    """
+
+    after_s: float
+    requests: dict[str, Request]
+    effects: Effects
 
 
 class Kind:
@@ -240,6 +260,9 @@ class Kind:
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
 
+    moves: ClassVar[bool] = False
+    """Whether its hosts get other addresses.  That takes all hosts, so none can start it alone at a trigger."""
+
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
 
@@ -258,6 +281,11 @@ class Kind:
     def templates(self) -> tuple[FaultTemplate, ...]:
         """All its templates."""
         return self.deposing + self.others + self.permanent + self.long + self.restarting + self.alone
+
+    @property
+    def target_param(self) -> str:
+        """The name of its parameter that is a target; empty if it has none."""
+        return next((name for name, param in self.params.items() if param.target), "")
 
     @property
     def needs(self) -> str:
@@ -341,6 +369,10 @@ class Kind:
         """
         raise NotImplementedError
 
+    def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
+        """The step between its start and its stop, if a resolved fault has one.  The arguments are as for `requests`."""
+        return None
+
     def size(self, params: Params) -> dict[str, float] | None:
         """How much it disturbs each link, clock, disk or CPU that it hits.  A small fault excuses nothing.
 
@@ -364,6 +396,10 @@ class Kind:
         """
         return {}
 
+    def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """Like `history_fields`, for the `ok` of its start.  `evidence` is what each host has read back."""
+        return {}
+
     def requests(
         self,
         fault: Fault,
@@ -383,6 +419,21 @@ class Kind:
             One request for each host that has to act, by its name.
         """
         raise NotImplementedError
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """The hosts that a kind without a shape hits, and its grudge.  By default, its targets and `grudge`.
+
+        Args:
+            params: The fault's parameters.
+            hosts: The hosts that its targets mean now.
+            view: What is known of the ensemble.
+            rng: The source of the fault's choices.
+        """
+        return hosts, self.grudge(
+            hosts, [host for host in view.servers if host not in view.candidates], view.candidates
+        )
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
         """The links that a kind without a shape cuts as well.
@@ -427,6 +478,10 @@ class Kind:
             A clause without a capital or a period, such as "n1 is killed".
         """
         raise NotImplementedError
+
+    def describe_change(self, hosts: list[str]) -> str:
+        """Like `describe`, for the step `change`."""
+        return "it changes"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         """Say what the fault changed on one host, if its parameters leave that open.

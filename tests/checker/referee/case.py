@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cached_property
 from itertools import accumulate, takewhile
 
@@ -23,6 +23,7 @@ from tests.checker.referee.cluster import (
     periods,
     snapshots,
 )
+from tests.checker.referee.names import Names
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 NOT_JUDGED = "not judged"
@@ -95,15 +96,19 @@ class Case:
     def detection(self) -> float:
         return round(self.ensemble.detection_s * 1e9)
 
-    def grown(self, bound: float, time: Interval) -> float:
-        """A bound, and the most that the small faults of some instant of this time can add."""
+    @cached_property
+    def names(self) -> Names:
+        return Names(self.sorted, self.value, self.ensemble)
+
+    def grown(self, bound: float, hosts: Collection[str], time: Interval) -> float:
+        """A bound, the most that the small faults of some instant of this time can add, and the hosts' allowance."""
         begins = list(accumulate((op["time"] for op in self.sorted), max))
         added = [0.0]
         for snapshot, begin, end in zip(self.snapshots, begins, [*begins[1:], FOREVER], strict=True):
             if snapshot.faults.small and begin <= time[1] and time[0] < end:
                 most = {name: max(size[name] for size in snapshot.faults.small) for name in snapshot.faults.small[0]}
                 added.append(round(1e9 * (most["loss"] > 0) + 20e9 * most["delay_s"] + most["drift"] * bound))
-        return bound + max(added)
+        return bound + max(added) + self.names.allowance(hosts, time)
 
     @cached_property
     def reported_by(self) -> dict[str, list[Value]]:
@@ -145,6 +150,11 @@ class Case:
     def hindered(self) -> set[str]:
         """The hosts that something kept from taking part."""
         return set((self.end or {}).get("hindered") or ()) & set(self.ensemble.sids)
+
+    @property
+    def service_exited(self) -> bool:
+        """Whether a service exited by itself, which may be why a server missed a bound or crashed."""
+        return any(service.get("exits") for service in ((self.end or {}).get("services") or {}).values())
 
     def bound(self, name: str, ticks: int, more_ms: int) -> float:
         """A bound in nanoseconds."""
@@ -273,7 +283,7 @@ class Case:
     def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
         """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
         all_reported = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
-        if all_reported and not all(map(self.after_a_lost_sync, ran_out)):
+        if all_reported and not self.service_exited and not all(map(self.after_a_lost_sync, ran_out)):
             return INVALID
         return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED
 

@@ -1,0 +1,146 @@
+"""Services: what runs beside the servers and takes no part in their election, such as a proxy or a set-up job.
+
+The model.  A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
+three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.startup`).
+
+From a Compose file:
+
+    Profile(..., services=[from_compose(one, directory) for one in others])
+    ServerSpec(..., startup=startup_of(member))
+"""
+
+from __future__ import annotations
+
+import graphlib
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, get_args
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems.containers import Condition, HealthCheck, Service, Volume, exec_command
+from onethrone.harness.systems.images import config
+from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
+from onethrone.harness.systems.program_cache import Tree
+from onethrone.harness.systems.reports import ServerReport
+
+LOG = "service.log"
+_NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
+_RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
+
+
+class _Unparsed:
+    """A service has no state to report."""
+
+    path = LOG
+
+    def parse(self, line: str) -> Iterable[ServerReport]:
+        return ()
+
+
+def service(argv: Sequence[str], directory: str, startup: Startup, env: Mapping[str, str] | None = None) -> ServerSpec:
+    """Describe a service for `Profile.services`.  Add `files` or `programs` with `dataclasses.replace`.
+
+    Args:
+        argv: Its program and arguments.  A job exits with 0 when it is done.
+        directory: The `Node.directory` of any server.  It is the same on all hosts.
+        startup: Its name, which all hosts can look up, and what it waits for.
+        env: Variables to add to the host's environment.
+
+    Returns:
+        How it runs.  The run's folder gets its output as `service.log`.
+    """
+    return ServerSpec(
+        identity=startup.name,
+        command=Command(tuple(argv), directory, f"{directory}/{LOG}", dict(env or {})),
+        parser=_Unparsed,
+        logs=(LOG,),
+        aliases=(startup.name,),
+        startup=startup,
+    )
+
+
+def startup_of(one: Service) -> Startup:
+    """The `ServerSpec.startup` of a Compose service, whether it is a member or not."""
+    return Startup(name=one.name, depends_on=one.depends_on, restart=one.restart)
+
+
+def from_compose(one: Service, directory: str) -> ServerSpec:
+    """The entry of `Profile.services` for a Compose service that is no member."""
+    return replace(service((), directory, startup_of(one)), container=one.container, aliases=(one.name, *one.aliases))
+
+
+def health_check(spec: ServerSpec, trees: Mapping[Program, Tree]) -> HealthCheck | None:
+    """A host's health check, with a command for the host.  `trees` are its programs.  Raises UnavailableProgram."""
+    container = spec.container
+    if spec.startup.healthcheck or container is None:
+        return spec.startup.healthcheck
+    images = (config.read(tree).config for program, tree in trees.items() if program.name == container.name)
+    check = container.healthcheck or next(map(_check_of, images), None)
+    return replace(check, test=exec_command(spec.command.cwd, check.test)) if check and check.test else None
+
+
+def _check_of(image: config.Config) -> HealthCheck:
+    own, usual = image.healthcheck or config.Healthcheck(), HealthCheck(test=())
+    kind, *words = own.test or ["NONE"]
+    return HealthCheck(
+        test={"CMD": words, "CMD-SHELL": [*(image.shell or ("/bin/sh", "-c")), *words]}.get(kind, ()),
+        interval_s=own.interval / 1e9 or usual.interval_s,
+        timeout_s=own.timeout / 1e9 or usual.timeout_s,
+        retries=own.retries or usual.retries,
+        start_period_s=own.start_period / 1e9,
+    )
+
+
+def shared_volumes(spec: ServerSpec) -> list[Volume]:
+    """The volumes that it has in common with other hosts.  No fault changes what is in them."""
+    return [volume for volume in (spec.container.volumes if spec.container else ()) if volume.name]
+
+
+def why_no_data_faults(spec: ServerSpec) -> str:
+    """Why faults of the disk and of data might miss a server's data; empty if there is no sign of that."""
+    written = [one for one in (spec.container.volumes if spec.container else ()) if not (one.read_only or one.tmpfs)]
+    if written and all(volume.name for volume in written):
+        return f"its data may be in {written[0].target}, which other services mount too; give it a volume of its own"
+    return ""
+
+
+def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> None:
+    """Raise UsageError if these servers, by host, and these services cannot be started in any order."""
+    named = [(spec.startup.name or host, spec.startup) for host, spec in servers.items()]
+    named += [(spec.startup.name, spec.startup) for spec in services]
+    startups = dict(named)
+    for name, startup in named:
+        if startups[name] is not startup or not _NAME.fullmatch(name):
+            remedy = "Give each server and service a name of its own, of letters, digits, and . - _"
+            raise UsageError(f"{name!r} cannot name a server or a service here", remedy=remedy)
+        if not _RESTART.fullmatch(startup.restart):
+            remedy = "Use no, always, unless-stopped, on-failure or on-failure:COUNT."
+            raise UsageError(f"{name}: there is no restart policy {startup.restart!r}", remedy=remedy)
+        for other, condition in startup.depends_on.items():
+            if other not in startups:
+                raise UsageError(f"{name} depends on {other!r}, which is no server or service of this run")
+            if condition not in get_args(Condition):
+                remedy = f"Use {', '.join(get_args(Condition))}."
+                raise UsageError(f"{name}: there is no condition {condition!r}", remedy=remedy)
+    try:
+        graphlib.TopologicalSorter({name: startup.depends_on for name, startup in named}).prepare()
+    except graphlib.CycleError as error:
+        cycle = " -> ".join(reversed(error.args[1]))
+        raise UsageError(f"depends_on has a cycle, so nothing in it can start: {cycle}") from None
+
+
+class WithServices:
+    """A system whose `server` also describes what runs on the hosts of its services."""
+
+    Settings: Any = None
+
+    def __init__(self, system: System, hosts: Sequence[str]) -> None:
+        self._system = system
+        self._services = dict(zip(hosts, system.profile().services, strict=False))
+
+    def profile(self) -> Profile:
+        return self._system.profile()
+
+    def server(self, host: str) -> ServerSpec:
+        return self._services.get(host) or self._system.server(host)
