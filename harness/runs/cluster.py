@@ -37,7 +37,7 @@ from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.services import shared_volumes
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import Backend
+from onethrone.nemesis.kinds.backends import RESOLVER, Backend
 
 
 @dataclass(frozen=True)
@@ -58,6 +58,8 @@ class Cluster:
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
     book: AddressBook = field(default_factory=AddressBook)
+    resolves: bool = False
+    """Whether every host has a resolver of ours.  `capabilities` may hide that, if no fault of the run needs one."""
     services: tuple[str, ...] = ()
     """The hosts that were added for `Profile.services`, in its order.  They have no capabilities: no fault hits them."""
 
@@ -113,8 +115,18 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             for report in reports
         }
         capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
+        resolves = all(of_host.get(RESOLVER.name) == "" for of_host in capabilities.values())
         capabilities = {host: of_host for host, of_host in capabilities.items() if host not in services}
-        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep, services=services)
+        yield Cluster(
+            remotes,
+            reachable.addresses,
+            capabilities,
+            privilege,
+            power_command,
+            keep,
+            resolves=resolves,
+            services=services,
+        )
 
 
 def spec_with_services(plan: Plan) -> HostSpec:

@@ -14,13 +14,12 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.nemesis.injector.names import NAME
 from onethrone.nemesis.injector.resolver import name_of
-from onethrone.nemesis.kinds.backends import RESOLVER
 from onethrone.nemesis.kinds.interface import Request
 
 
 def has_resolvers(cluster: Cluster) -> bool:
     """Whether the hosts can know each other by name."""
-    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.servers)
+    return cluster.resolves and all(map(NAME.fullmatch, cluster.remotes))
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import check
@@ -62,11 +63,10 @@ def test_an_order_that_cannot_be_kept_is_refused(specs: list[ServerSpec], proble
 
 
 def test_a_fault_on_a_service_and_hosts_that_are_no_lab_are_refused(tmp_path: Path) -> None:
-    result = onethrone(*SERVED, "--hosts", "vms:3", "--dry-run")
-    assert (result.returncode, "a host for the service store" in result.stderr) == (254, True)
-    schedule = schedule_that_kills("store", tmp_path)
-    result = onethrone(*SERVED, "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
-    assert (result.returncode, "No fault can hit a service: store" in result.stderr) == (254, True), result.stderr
+    with pytest.raises(UsageError, match="a host for the service store"):
+        api.run(SERVED[-1], hosts="vms:3", results=tmp_path)
+    with pytest.raises(UsageError, match="No fault can hit a service: store"):
+        api.run(SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path)
 
 
 def test_data_faults_are_refused_where_the_data_may_be_shared() -> None:
@@ -207,4 +207,6 @@ def test_a_job_that_fails_ends_the_run_with_its_last_lines(tmp_path: Path) -> No
     assert "the service setup exited with status 7" in result.stderr
     assert "    no certificate\n" in result.stderr
     assert check(latest_run(tmp_path)).valid == "unknown"
-    assert not [op for op in read(latest_run(tmp_path)) if op.process == "nemesis" or (op.process, op.f) == ("n1", "started")]
+    assert not [
+        op for op in read(latest_run(tmp_path)) if op.process == "nemesis" or (op.process, op.f) == ("n1", "started")
+    ]
