@@ -2,7 +2,8 @@
 
 Why a hostile image harms nothing:
 
-1.  umoci resolves every path, link and whiteout of a layer inside `rootfs`.
+1.  umoci resolves every path, link and whiteout of a layer inside `rootfs`.  (A whiteout of `..` does remove the
+    folder above it, which is ours and still empty, and then umoci fails.)
 2.  Only the tree's owner can enter it, so no other user can run its setuid files.  Its device nodes are removed.
 3.  The `Workspace` bounds size, files and time.
 4.  We never open a file below `rootfs`.  `du`, `find`, `tar` and `rm` walk it, and they follow no links.
@@ -32,6 +33,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686"
 _ALSO_RUNS = {"amd64": "386", "arm64": "arm"}
 _POLICIES = ("~/.config/containers/policy.json", "/etc/containers/policy.json")
 _COMPRESSORS = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
+_MORE_IDS = "The id of that file's owner is too large for your range in /etc/subuid or /etc/subgid. Widen the range."
 _LAYOUT = "layout:image"
 
 
@@ -108,7 +110,10 @@ def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Conten
         space.run(*umoci, "--log=error", "raw", "unpack", "--image", _LAYOUT, rootfs, root=True)
         space.run("find", rootfs, "-type", "b,c", "-delete", root=True)
     except ToolFailed as error:
-        raise UnavailableProgram(f"the image {space.subject} cannot be unpacked: {reason(error)}") from None
+        remedy = _MORE_IDS if re.search(r"lchown .*invalid argument", str(error)) else ""
+        raise UnavailableProgram(
+            f"the image {space.subject} cannot be unpacked: {reason(error)}", remedy=remedy
+        ) from None
     if (tree / "rootfs").is_symlink() or not (tree / "rootfs").is_dir():
         raise UnavailableProgram(f"the image {space.subject} cannot be unpacked: its root is not a folder")
     (tree / config.FILE).write_bytes(msgspec.json.encode(image))

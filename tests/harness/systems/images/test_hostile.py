@@ -87,8 +87,9 @@ def test_no_path_or_link_leads_out_of_an_image(box: Sandbox) -> None:
 
 def test_owners_are_kept_and_no_other_user_reaches_a_device_or_a_setuid_file(box: Sandbox) -> None:
     devices = [member(name, type=kind, devmajor=1, devminor=1, mode=0o666) for name, kind in (("c", b"3"), ("b", b"4"))]
-    deep = [member("d/" * 1200 + "file")]
-    path = archive(box, "owners", [*OWNED, *devices, *deep, member("su", "#!/bin/sh", mode=0o4755)])
+    attributes = {"SCHILY.xattr.trusted.overlay.opaque": "y", "SCHILY.xattr.user.a": "b"}
+    odd = [member("e/", pax_headers=attributes), member("pipe", type=tarfile.FIFOTYPE)]
+    path = archive(box, "owners", [*OWNED, *devices, *odd, member("su", "#!/bin/sh", mode=0o4755)])
     (result,) = fetch(box, path)
     rootfs = f"{result['tree']}/rootfs"
     as_in_lab = [] if "setpriv" not in box.become else ["unshare", "--map-root-user", "--map-auto"]
@@ -103,6 +104,13 @@ def test_owners_are_kept_and_no_other_user_reaches_a_device_or_a_setuid_file(box
     fetch(box, archive(box, "next", OWNED), CACHE_BYTES_MAX=0)
     assert len(in_cache(box, "trees")) == 1
     assert in_cache(box, "building") == []
+
+
+@pytest.mark.compose
+def test_a_tree_too_deep_for_recursion_is_evicted(box: Sandbox) -> None:
+    deep, _ = fetch(box, archive(box, "deep", [member("d/" * 1010)]), archive(box, "next", OWNED), CACHE_BYTES_MAX=0)
+    assert "tree" in deep
+    assert (len(in_cache(box, "trees")), in_cache(box, "building")) == (1, [])
 
 
 def test_an_image_over_a_limit_is_refused_and_leaves_nothing(box: Sandbox) -> None:
@@ -146,8 +154,10 @@ def test_a_killed_pull_leaves_no_process_and_the_next_one_clears_its_files(box: 
     assert in_cache(box, "building") == []
 
 
-def test_a_user_without_subordinate_ids_is_told_how_to_get_them() -> None:
+def test_a_user_without_enough_subordinate_ids_is_told_how_to_get_them() -> None:
     with sandbox(ordinary=True) as box:
+        (result,) = fetch(box, archive(box, "large", [member("file", uid=70_000)]))
+        assert "too large for your range" in result["error"]
         box.as_root("mount --bind /dev/null /etc/subuid")
         (result,) = fetch(box, archive(box, "thing", OWNED))
         assert "sudo usermod --add-subuids" in result["error"]
