@@ -123,10 +123,7 @@ class StartOrder:
         self._refuse_unchecked()
         waiting, until, logged = list(hosts), time.monotonic() + deadline_s, set[str]()
         while waiting:
-            with self._changed:
-                for slice_s in signals.slices(max(0.0, until - time.monotonic())):
-                    if self._changed.wait_for(lambda: self._ready(waiting) or self._is_stuck(waiting), slice_s):
-                        break
+            self._await_news(waiting, until - time.monotonic())
             self.refuse_failed()
             if any(self.is_gone(host) for host in hosts if host not in self._services):
                 return
@@ -137,6 +134,12 @@ class StartOrder:
             waiting = [host for host in waiting if host not in ready]
             for line in self._describe_waits(waiting, logged):
                 self._monitor.log(line)
+
+    def _await_news(self, waiting: Sequence[str], deadline_s: float) -> None:
+        with self._changed:
+            for slice_s in signals.slices(deadline_s):
+                if self._changed.wait_for(lambda: self._ready(waiting) or self._is_stuck(waiting), slice_s):
+                    return
 
     def _note_start(self, hosts: Sequence[str]) -> None:
         with self._changed:
@@ -202,8 +205,9 @@ class StartOrder:
                 )
 
     def _unmet_error(self, waiting: Sequence[str], deadline_s: float) -> SetupFailed:
-        unmet = [one for one in self._unmet(waiting) if self._progress[one[1]].started]
-        host, other, condition = max(unmet, key=lambda one: self._is_hopeless(*one[1:]))
+        host, other, condition = max(
+            self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
+        )
         progress, remedy = self._progress[other], "Look at its log."
         if progress.is_gone:
             outcome = f"it {self._last_exit(other).describe()}"

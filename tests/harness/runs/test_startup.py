@@ -64,9 +64,11 @@ def test_an_order_that_cannot_be_kept_is_refused(specs: list[ServerSpec], proble
 
 def test_a_fault_on_a_service_and_hosts_that_are_no_lab_are_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="a host for the service store"):
-        api.run(SERVED[-1], hosts="vms:3", results=tmp_path)
+        api.run(SERVED[-1], hosts="vms:3", results=tmp_path / "results")
     with pytest.raises(UsageError, match="No fault can hit a service: store"):
-        api.run(SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path)
+        api.run(
+            SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path / "results"
+        )
 
 
 def test_data_faults_are_refused_where_the_data_may_be_shared() -> None:

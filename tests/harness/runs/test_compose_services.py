@@ -1,0 +1,86 @@
+"""A Compose file with a set-up service, health checks and an agent, from a registry on loopback."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from tests.support import images
+from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+
+pytestmark = [pytest.mark.lab, pytest.mark.compose]
+
+# Each member runs as `app`, and can read its configuration only if the owner and the mode are the job's.
+MEMBER = """
+  etcd{number}:
+    image: {etcd}
+    user: app
+    entrypoint: [sh, -c, 'set -a; . /config/etcd{number}.env; exec etcd']
+    volumes: ["./config:/config:ro", "data{number}:/home/app"]
+    restart: always
+    depends_on:
+      setup: {{condition: service_completed_successfully}}
+"""
+OTHERS = """
+  setup:
+    image: {busybox}
+    command: [sh, /config/setup.sh]
+    volumes: ["./config:/config"]
+  agent:
+    image: {etcd}
+    command: [sh, -c, 'while sleep 1; do etcdctl --endpoints etcd1:2379 endpoint health; done']
+    healthcheck: {{disable: true}}
+    depends_on:
+      etcd1: {{condition: service_healthy}}
+volumes: {{data1: null, data2: null, data3: null}}
+"""
+SETUP = """
+for name in etcd1 etcd2 etcd3; do
+    cat > /config/$name.env <<END
+ETCD_NAME=$name
+ETCD_DATA_DIR=/home/app/data
+ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380
+ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379
+ETCD_ADVERTISE_CLIENT_URLS=http://$name:2379
+ETCD_INITIAL_ADVERTISE_PEER_URLS=http://$name:2380
+ETCD_INITIAL_CLUSTER=etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
+END
+done
+chown app /config/*.env && chmod 600 /config/*.env && echo configured
+"""
+SCHEDULE = """
+[[fault]]
+kind = "new-address"
+targets = "n1"
+for = "2s"
+
+[[fault]]
+kind = "partition"
+targets = "leader"
+for = "5s"
+"""
+
+
+def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(tmp_path: Path) -> None:
+    (config := tmp_path / "config").mkdir()
+    (config / "setup.sh").write_text(SETUP)
+    (tmp_path / "faults.toml").write_text(SCHEDULE)
+    checked = images.etcd().derive("checked-etcd", Healthcheck={"Test": ["CMD-SHELL", "etcdctl endpoint health"]})
+    with images.registry() as registry:
+        names = {"etcd": registry.push(checked), "busybox": registry.push(images.busybox())}
+        members = "".join(MEMBER.format(number=number, **names) for number in (1, 2, 3))
+        (tmp_path / "compose.yaml").write_text(f"services:{members}{OTHERS.format(**names)}")
+        options = ("--schedule", tmp_path / "faults.toml", "--results", tmp_path / "results")
+        result = onethrone("run", "--system", tmp_path / "compose.yaml", *options, timeout_s=600)
+    assert_valid_unless_starved(result, tmp_path / "results")
+    run = latest_run(tmp_path / "results")
+    first, *_, end = read(run)
+    assert len(first.value["ensemble"]) == 3
+    assert end.value["services"] == {"agent": {"host": "n4"}, "setup": {"host": "n5"}}
+    assert result.stderr.index("etcd1 (n1) is healthy") < result.stderr.index("starting the service agent")
+    assert (run / "services/setup/service.log").read_text() == "configured\n"
+    assert [path.name for path in config.iterdir()] == ["setup.sh"]
+    answers = (run / "services/agent/service.log").read_text().splitlines()
+    assert any("is healthy" in line for line in answers[-6:]), "the agent did not find etcd1 at its new address"
