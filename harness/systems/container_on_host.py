@@ -24,6 +24,7 @@ The rules:
 
 from __future__ import annotations
 
+import binascii
 import contextlib
 import ctypes
 import errno
@@ -246,10 +247,26 @@ def _save(path: str, value: object) -> None:
     os.replace(f"{path}.new", path)
 
 
+def _write(files: dict[str, str | None], root: str) -> str:
+    """Make files from Base64, and folders from None.  Returns `root`."""
+    for name, content in files.items():
+        path = os.path.normpath(os.path.join(root, name))
+        os.makedirs(path if content is None else os.path.dirname(path), exist_ok=True)
+        if content is not None:
+            with open(path, "wb") as file:
+                file.write(binascii.a2b_base64(content))
+    return root
+
+
 def launcher(base: str, verb: str) -> list[str]:
     """This program with `run` or `exec`.  Python keeps the bytecode of a module, but not that of a script."""
     code = "import sys; sys.path.insert(0, sys.argv[1]); import container_on_host as c; c.main(*sys.argv[1:])"
     return ["python3", "-I", "-S", "-c", code, base, verb]
+
+
+def layers(base: str, name: str) -> tuple[str, str]:
+    """The writable layer, and the image with this name."""
+    return f"{base}/{DATA_DIR}/layer", f"{base}/programs/{name}/rootfs"
 
 
 def added_variables() -> dict[str, str]:
@@ -489,8 +506,10 @@ class Launcher:
         if volume.get("tmpfs"):
             return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
-        is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
         name = target[1:].replace("%", "%25").replace("/", "%2F")[-200:]
+        if volume.get("files"):
+            source = _write(volume["files"], f"{self._folder}/sources/{name}")
+        is_data = not (read_only or os.path.isfile(source or resolve(self._root, target)))
         own = f"{self._folder}/{'data/volumes' if is_data else 'fixed'}/{name}"
         shared = volume.get("name") and f"{SHARED}/volume-{volume['name'].replace('/', '%2F')[-200:]}"
         path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)
