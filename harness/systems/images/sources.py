@@ -166,7 +166,7 @@ def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]
             digest = last
         tree = at(digest)
         files.write_atomically(record, f'"{digest}"'.encode())
-        return digest
+        return tree
 
 
 def list_releases(pattern: str) -> tuple[str, ...]:
@@ -180,6 +180,3 @@ def list_releases(pattern: str) -> tuple[str, ...]:
     versions = {match[1] for match in map(shape.fullmatch, tags) if match}
     exact = [one for one in versions if not any(other.startswith(f"{one}.") for other in versions)]  # 7.2 moves
     return tuple(sorted(exact, key=program_cache.version_key))
-
-
-        return tree
