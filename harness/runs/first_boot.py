@@ -56,7 +56,7 @@ from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.tables import SystemFile
 from onethrone.nemesis.kinds.backends import RESOLVER
 
-ELECTION_S = 120.0
+ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
 QUIET_S = 30.0
 """Seconds without a new line after which we stop waiting for a service that has shown no role."""
@@ -111,7 +111,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
         for top in mounted:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
-    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
+    what = [version.number(), file.members, file.system, file.init, file.join, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
