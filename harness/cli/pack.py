@@ -6,9 +6,11 @@ from pathlib import Path
 
 import click
 
+from onethrone.checker.plural import join_with_and
 from onethrone.harness.cli.options import RunPath, flag
 from onethrone.harness.results import packed_run
 from onethrone.harness.runs import programs
+from onethrone.harness.systems.compose import copies
 
 
 @click.command()
@@ -33,3 +35,5 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
     click.echo(packed_run.pack(run, out))
     for path in dict.fromkeys(record.origin for record in programs.recorded(run) if record.source == "upload"):
         click.echo(f"onethrone: the pack does not include {path}; send that separately", err=True)
+    if variables := copies.variables_in(run):
+        click.echo(f"onethrone: the pack holds no secrets; its receiver must set {join_with_and(variables)}", err=True)

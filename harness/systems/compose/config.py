@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.masking import Mask
@@ -60,9 +61,9 @@ def load(path: Path) -> Config:
     with ThreadPoolExecutor() as pool:
         resolved, written, environment = pool.map(lambda flags: _run([*command, *flags], path), variants)
     variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | dict(os.environ)
+    unset = sorted(set(_UNSET.findall(resolved.stderr)))
     if resolved.returncode:
-        raise _error(path, resolved.stderr, variables)
-    unset = dict.fromkeys(_UNSET.findall(resolved.stderr))
+        raise _error(path, resolved.stderr, variables, unset)
     notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
     notes += [f"the variable {name} is not set, so it is empty" for name in unset]
     return Config(json.loads(resolved.stdout), json.loads(written.stdout or "{}"), variables, notes)
@@ -91,7 +92,7 @@ def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess(command, process.returncode, output, errors)
 
 
-def _error(path: Path, output: str, variables: Mapping[str, str]) -> UsageError:
+def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[str]) -> UsageError:
     """Compose's complaint, without the values that it quotes from the environment."""
     if "remote resource is disabled" in output:
         problem = "`include` or `extends` names a git repository or a registry, and Onethrone fetches no Compose files"
@@ -100,5 +101,6 @@ def _error(path: Path, output: str, variables: Mapping[str, str]) -> UsageError:
         return UsageError("it is too large for Compose to read, or names a file that is", where=str(path))
     text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
     text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
+    remedy = f"It needs a value for {join_with_and(unset)}, in your environment or in .env." if unset else ""
     mask = Mask(value for name, value in variables.items() if not secrets.is_harmless(name, value, ()))
-    return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path))
+    return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

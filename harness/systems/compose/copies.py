@@ -28,6 +28,7 @@ from onethrone.harness.common import files
 from onethrone.harness.systems.compose import mounts
 from onethrone.harness.systems.compose.model import Model
 from onethrone.harness.systems.containers import File
+from onethrone.harness.systems.notation import is_compose_file
 from onethrone.harness.systems.toml_system import sources
 
 KEY = "x-onethrone"
@@ -46,8 +47,6 @@ class Header(msgspec.Struct, frozen=True):
     """Those that stand for secrets."""
     mounts: dict[str, dict[str, int]]
     """By its path on the original's machine, the modes of the files and folders of each mount that travels."""
-    left_out: list[str]
-    """The paths of the other mounts."""
 
 
 class Copy(NamedTuple):
@@ -115,15 +114,10 @@ def _file(copy: Path, name: str, mode: int) -> File:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(folder_of(copy) / name)) from None
 
 
-def needs(path: Path) -> list[str]:
-    """What the receiver of a copy has to supply, one sentence each.  Nothing for any other file."""
-    if (parsed := _parse(path)) is None:
-        return []
-    header = parsed[1]
-    lines = [f"the pack holds no secrets; its receiver must set {join_with_and(header.variables or [''])}"]
-    return lines * bool(header.variables) + [
-        f"the pack does not include {source}; send that separately" for source in header.left_out
-    ]
+def variables_in(folder: Path) -> list[str]:
+    """The variables that stand for secrets in all copies below a folder.  Raises OSError."""
+    parsed = (_parse(path) for path in sorted(files.walk(folder)) if is_compose_file(path))
+    return list(dict.fromkeys(name for each in parsed if each for name in each[1].variables))
 
 
 def listing(path: Path) -> list[str] | None:

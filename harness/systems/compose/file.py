@@ -121,7 +121,6 @@ def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
         notes=[*loaded.notes, *_assumptions(whole, loaded.written), *keys.notes(keys.findings(loaded.model))],
         variables=list(separator.values),
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
-        left_out=[source for source in trees if source not in small],
     )
     return Copy(document, header, small), separator.values, whole
 
