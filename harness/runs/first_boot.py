@@ -29,7 +29,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness.common import files, signals, user_dirs
+from onethrone.harness.common import files, masking, signals, user_dirs
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
@@ -117,8 +117,8 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
 
 def _digests(project: Project) -> list[str]:
     digests = []
-    for image in sorted({one.container.image for one in project.services.values()}):
-        with images.fetched(image, platform.machine()) as tree:
+    for image, build in sorted({one.container.image: one.container.build for one in project.services.values()}.items()):
+        with images.fetched(image, platform.machine(), build=build) as tree:
             digests.append(tree.sha256)
     return digests
 
@@ -170,7 +170,8 @@ class _Lab:
         data = self.cluster.remotes[host].run(script, idempotent=True).stdout
         data = data[: data.rfind(b"\n") + 1] or data * (len(data) == READ_BYTES_MAX)
         self.offsets[name] = offset + len(data)
-        return [line for line in data.decode(errors="replace").splitlines() if not line.startswith(PREFIX)]
+        lines = masking.masked(data.decode(errors="replace")).splitlines()
+        return [line for line in lines if not line.startswith(PREFIX)]
 
     def is_gone(self, name: str) -> bool:
         return self.deployment.order.is_gone(self.hosts[name])

@@ -56,7 +56,7 @@ class Volume:
 
     target: str
     source: str = ""
-    files: Mapping[str, File] = field(default_factory=dict, repr=False)
+    files: Mapping[str, File] = field(default_factory=dict)
     name: str = ""
     read_only: bool = False
     tmpfs: bool = False

@@ -476,6 +476,7 @@ class Program:
         version: The release to fetch.  Empty for the one that is newest when it is first fetched.
         user: The user that runs it.
         is_data: Whether it only has to be on the hosts, like the source of a volume.  It is on no search path.
+        build: The command that makes its image, to suggest if that cannot be found.
     """
 
     name: str
@@ -487,6 +488,7 @@ class Program:
     user: str = "root"
     image: str = ""
     is_data: bool = False
+    build: str = ""
 
     @property
     def is_fetched(self) -> bool:
@@ -672,7 +674,7 @@ class ServerSpec:
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
         if container := self.container:
-            own = [Program(container.name, image=container.image)]
+            own = [Program(container.name, image=container.image, build=container.build)]
             own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
             return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:

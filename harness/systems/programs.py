@@ -52,7 +52,7 @@ def fetched(program: Program, host: Platform, pins: Sequence[str] = ()) -> conte
     if program.conda:
         return conda.fetched(program.conda, program.version, host)
     if program.image:
-        return images.fetched(program.image, host.machine, pins)
+        return images.fetched(program.image, host.machine, pins, program.build)
     if program.pypi:
         request = ["pypi", program.pypi, program.version, *host]
         return cached(program.pypi, request, functools.partial(pypi.install, program.pypi, program.version, host))

@@ -56,10 +56,13 @@ def load(path: Path) -> Config:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(path)) from None
     overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
     overrides = overrides[:1] if path.name in _DEFAULT_NAMES else []
-    command = [*tools.command("docker-compose"), *(f"--file={file}" for file in (path, *overrides)), "config"]
-    variants = (["--format=json"], ["--format=json", "--no-interpolate"], ["--environment"])
+    tool = tools.command("docker-compose")
+    whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
+    # With a project of no services, so that we know the secrets even if Compose rejects the real one.
+    only_variables = [*tool, "--file=-", "--project-name=none", "config", "--environment"]
     with ThreadPoolExecutor() as pool:
-        resolved, written, environment = pool.map(lambda flags: _run([*command, *flags], path), variants)
+        commands = (whole, [*whole, "--no-interpolate"], only_variables)
+        resolved, written, environment = pool.map(lambda command: _run(command, path), commands)
     variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | dict(os.environ)
     unset = sorted(set(_UNSET.findall(resolved.stderr)))
     if resolved.returncode:
@@ -75,7 +78,7 @@ def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:
         command,
         cwd=path.parent,
         env=os.environ | _OFFLINE | {"PWD": str(path.parent)},
-        stdin=subprocess.DEVNULL,
+        stdin=pipe,
         stdout=pipe,
         stderr=pipe,
         errors="replace",
@@ -83,7 +86,7 @@ def _run(command: list[str], path: Path) -> subprocess.CompletedProcess[str]:
         try:
             with contextlib.suppress(OSError):  # it has ended, or has a lower limit
                 resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-            output, errors = process.communicate(timeout=DEADLINE_S)
+            output, errors = process.communicate("services: {}", timeout=DEADLINE_S)
         except subprocess.TimeoutExpired:
             remedy = "Check that every file that it names is a regular file."
             raise UsageError(f"Compose did not read it in {DEADLINE_S} s", where=str(path), remedy=remedy) from None

@@ -148,5 +148,5 @@ def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:
             yield f"gets the run's copy of {content.file} at {mount.target}"
         elif content.file:
             yield f"READS {content.file} OF THIS MACHINE, and gets a copy at {mount.target}"
-        elif content.content:
-            yield f"gets this text at {mount.target}: {content.content}"
+        elif content.content or content.environment:
+            yield f"gets this text at {mount.target}: {content.content or f'${{{content.environment}}}'}"

@@ -89,7 +89,7 @@ def _read(path: Path, *_: object) -> Project:
         whole = _checked(secrets.filled(saved.document, values), path, saved)
     else:
         saved, values, whole = _read_original(path)
-    services = model.services(whole, saved.header.origin, saved.trees)
+    services = model.services(whole, saved.header.origin, saved.trees, values)
     return Project(name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved)
 
 
@@ -128,15 +128,15 @@ def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
 def _content(
     key: str, name: str, entry: dict[str, str], separator: secrets.Separator, loaded: config.Config
 ) -> dict[str, str]:
-    """An entry of `secrets` or `configs`, with a placeholder for what is secret in it."""
+    """An entry of `secrets` or `configs`, with a variable for what is secret in it."""
     if variable := entry.get("environment"):
-        return {"content": separator.add(variable, loaded.variables.get(variable, ""))}
+        return {"environment": separator.add(variable, loaded.variables.get(variable, ""))}
     if "content" in entry:
         return {"content": separator.content(name, entry["content"])}
     with contextlib.suppress(OSError, UnicodeDecodeError):  # then it stays a file, which does not travel
         if key == "secrets":
             text = files.read(Path(secrets.filled(entry.get("file", ""), {})), SECRET_BYTES_MAX).decode()
-            return entry if "\0" in text else {"content": separator.add(name.upper(), text)}
+            return entry if "\0" in text else {"environment": separator.add(name.upper(), text)}
     return entry
 
 

@@ -183,9 +183,9 @@ class Model(_Table, frozen=True):
                 yield key, Mount("bind", target, grant.source, read_only=True), contents.get(grant.source, Content())
 
 
-def services(model: Model, path: str, trees: Mapping[str, Tree]) -> dict[str, Service]:
+def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, Service]:
     """A service for each container of the file `path`.  `trees` has the mounts that travel, by their paths."""
-    volumes = _volumes(model, trees)
+    volumes = _volumes(model, trees, secrets)
     return {
         own: Service(
             name=own,
@@ -225,7 +225,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
     )
 
 
-def _volumes(model: Model, trees: Mapping[str, Tree]) -> dict[str, list[Volume]]:
+def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, list[Volume]]:
     """By service.  A volume or a folder is shared if it is mounted twice, and somebody can write to it."""
     mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
     uses: collections.Counter[str] = collections.Counter()
@@ -236,7 +236,8 @@ def _volumes(model: Model, trees: Mapping[str, Tree]) -> dict[str, list[Volume]]
     for name, mount, content in mounts:
         tree = trees.get(content.file, {})
         if mount.type == "bind" and not content.file:
-            tree = {".": File(stat.S_IFREG | 0o444, content.content.encode(errors="surrogateescape"))}
+            text = secrets.get(content.environment, content.content)
+            tree = {".": File(stat.S_IFREG | 0o444, text.encode(errors="surrogateescape"))}
         source = "" if tree else content.file
         is_folder = stat.S_ISDIR(tree["."].mode) if tree else not os.path.isfile(source)
         is_plain = mount.type == "volume" and re.fullmatch(r"\w[\w.-]{0,99}", mount.source, re.ASCII)

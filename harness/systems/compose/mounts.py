@@ -6,6 +6,7 @@ socket or of /proc is of no use.  A mount *travels* with a run if it is small, a
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import stat
@@ -32,7 +33,10 @@ Tree = dict[str, File]
 def refusal(source: str) -> str:
     """Why this path may not be mounted, or "".  A link counts as what it leads to."""
     home = Path(os.path.realpath(os.path.expanduser("~")))
-    for path in (Path("/" + os.path.normpath(source).lstrip("/")), Path(os.path.realpath(source))):
+    paths = [Path("/" + os.path.normpath(source).lstrip("/"))]
+    with contextlib.suppress(OSError):  # a link in /proc that we may not read
+        paths.append(Path(os.path.realpath(source)))
+    for path in paths:
         if path.name.endswith(".sock") or any(map(path.is_relative_to, _ENGINES)):
             return "a socket or the files of a container engine give full control of your machine"
         if any(map(path.is_relative_to, _KERNEL)):
@@ -48,6 +52,8 @@ def refusal(source: str) -> str:
 
 def small_tree(source: Path, secrets: Collection[str]) -> Tree | None:
     """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker."""
+    if any(secret in str(source) for secret in secrets):
+        return None
     if not os.path.lexists(source):
         return {".": File(stat.S_IFDIR | 0o777)}
     if source.parent.name.startswith(".") or may_be_secret(source):

@@ -20,7 +20,9 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-_SECRET_NAME = re.compile(r"secret|pass|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I)
+from onethrone.harness.common import masking
+
+_SECRET_NAME = re.compile(r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I)
 _SETTING_NAME = re.compile(r"(^|_)(name|version|tag|level|mode|state|timeout|interval|hosts?|dir|home|path)$|^pwd$", re.I)
 _SWITCH = re.compile(r"true|false|yes|no|on|off|none|[01]?", re.I)
 _PLAIN_WORD = re.compile(
@@ -48,7 +50,8 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
 def telling(values: Mapping[str, str], document: Any) -> list[str]:
     """The secrets that are worth masking.  The password `postgres` is in every line of that server's log anyway."""
     words = _words(document)
-    return [value for value in values.values() if value not in words and not (value.isalpha() and _is_known(value, ()))]
+    long = (value for value in values.values() if len(value.strip()) >= masking.CHARS_MIN)
+    return [value for value in long if value not in words and not (value.isalpha() and _is_known(value, ()))]
 
 
 def _is_known(value: str, words: Collection[str]) -> bool:
@@ -105,14 +108,17 @@ class Separator:
                 self.variables[name] = value
 
     def add(self, name: str, value: str) -> str:
-        """Record a secret, and return its placeholder.  It gets a number if another value has its name."""
+        """Record a secret, and return its variable.  That gets a number if another value has its name."""
         wanted = unique = re.sub(r"\W|^(?=\d)", "_", name, flags=re.ASCII)
         number = 1
         while self.values.get(unique, self._environment.get(unique, value)) != value:
             number += 1
             unique = f"{wanted}_{number}"
         self.values[unique] = value
-        return f"${{{unique}}}"
+        return unique
+
+    def _placeholder(self, name: str, value: str) -> str:
+        return f"${{{self.add(name, value)}}}"
 
     def service(self, name: str, resolved: Mapping[str, Any]) -> dict[str, Any]:
         """A service with placeholders for its secrets."""
@@ -143,7 +149,7 @@ class Separator:
         plain = filled(value, {})
         if written is None:
             is_safe = is_harmless(name, plain, self._words) and plain not in self.variables.values()
-            return value if is_safe or _SWITCH.fullmatch(plain) else self.add(name, plain)
+            return value if is_safe or _SWITCH.fullmatch(plain) else self._placeholder(name, plain)
         return self._checked(name, self._replaced(value, written)) if _references(written) else value
 
     def _replaced(self, resolved: Any, written: Any) -> Any:
@@ -153,7 +159,7 @@ class Separator:
             return resolved
         pattern = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))
         return map_strings(
-            resolved, lambda text: pattern.sub(lambda found: self.add(names[found[0]], filled(found[0], {})), text)
+            resolved, lambda text: pattern.sub(lambda found: self._placeholder(names[found[0]], filled(found[0], {})), text)
         )
 
     def _checked(self, name: str, text: str) -> str:
@@ -163,4 +169,4 @@ class Separator:
         """
         if _is_known(_PLACEHOLDER.sub(" ", text), self._words):
             return text
-        return self.add(name, filled(text, self.values))
+        return self._placeholder(name, filled(text, self.values))

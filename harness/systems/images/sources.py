@@ -48,10 +48,11 @@ def problems(image: str) -> Iterator[str]:
         yield f"image needs a name such as quay.io/coreos/etcd:v3.5.21, or the path of an archive, not {image!r}"
 
 
-def fetched(image: str, machine: str, pins: Sequence[str] = ()) -> Fetched:
+def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "") -> Fetched:
     """The tree of an image for hosts with this `uname -m`.  It stays in the cache while the block lasts.
 
     One of `pins` may give its tag a digest, as `IMAGE@sha256:HASH`.  That replaces only the question to the registry.
+    `build` is the command that makes the image, if there is one.
     Raises UnavailableProgram, and UsageError if the cache cannot be written.
     """
     for problem in problems(image):
@@ -62,7 +63,7 @@ def fetched(image: str, machine: str, pins: Sequence[str] = ()) -> Fetched:
         if image_id := _id_in_store(engine, image, machine):
             return _from_store(engine, image, image_id, machine)
     matches = (re.fullmatch(f"{re.escape(image)}@({reference.DIGEST})", pin) for pin in pins)
-    return _from_registry(image, name, machine, next((match[1] for match in matches if match), ""))
+    return _from_registry(image, name, machine, next((match[1] for match in matches if match), ""), build)
 
 
 def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Workspace, Path], Contents]) -> Fetched:
@@ -126,7 +127,7 @@ def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched
 
 
 @contextlib.contextmanager
-def _from_registry(image: str, name: Reference, machine: str, pin: str) -> Iterator[Tree]:
+def _from_registry(image: str, name: Reference, machine: str, pin: str, build: str) -> Iterator[Tree]:
     def at(digest: str) -> Tree:
         return stack.enter_context(
             _cached(
@@ -142,7 +143,14 @@ def _from_registry(image: str, name: Reference, machine: str, pin: str) -> Itera
                 progress.current().log(f"using {image} as `images` in the plan has it, {pin[:19]}")
             except UnavailableProgram as error:
                 progress.current().log(f"{pin[:19]} of the plan is not available, so the tag decides: {error.message}")
-        yield tree or _at_tag(image, name, machine, at)
+        try:
+            tree = tree or _at_tag(image, name, machine, at)
+        except UnavailableProgram as error:
+            if not build:
+                raise
+            problem = f"Onethrone builds no images, and neither Docker nor podman has {image}\n{error.message}"
+            raise UnavailableProgram(problem, remedy=f"To make it, run: {build}") from None
+        yield tree
 
 
 def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]) -> Tree:

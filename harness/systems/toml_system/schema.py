@@ -12,6 +12,7 @@ The rules:
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Collection, Iterator, Mapping
@@ -192,8 +193,10 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
     if name := sources.compose_name(document, settings):
+        short = os.path.basename(name) if os.path.isabs(name) else name
+        document = document if short == name else document | {"compose": short}
         sources.folder_of(target).mkdir(exist_ok=True)
-        compose_file.read(sources.find(source, name)).copy.write(sources.copy_path(target, name))
+        compose_file.read(sources.find(source, name)).copy.write(sources.copy_path(target, short))
     sources.copy(sources.names(document, settings), source, target)
     programs.note_origin(document, source, target)
     if document == original:

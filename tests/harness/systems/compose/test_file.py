@@ -171,7 +171,7 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
     "proc": ({"volumes": ["/proc/1/root:/p"]}, "volumes: /proc/1/root"),
     "sys": ({"volumes": ["/sys/fs/cgroup:/c"]}, "volumes: /sys/fs/cgroup"),
     "dev": ({"volumes": ["/dev:/dev"]}, "volumes: /dev"),
-    "home": ({"volumes": ["~:/h"]}, "home folder"),
+    "home": ({"volumes": ["~:/h"]}, f"volumes: {Path.home()}:"),
     "keys": ({"volumes": ["~/.ssh:/h"]}, "home folder"),
     "target": ({"tmpfs": ["/etc/../proc/sys"]}, "nothing can be mounted there"),
     "secret": ({"secrets": ["memory"]}, "secrets: /dev/mem"),
@@ -188,7 +188,7 @@ def test_all_that_is_refused_is_named_at_once(tmp_path: Path, monkeypatch: pytes
         listener.bind("s")
     services = {name: {"image": "x", **keys} for name, (keys, _) in HOSTILE.items()}
     document = {"services": services, "secrets": {"memory": {"file": "/dev/mem"}}}
-    lines = refusal(tmp_path, {"compose.yaml": document}).replace("system folders", "system folders, home folder")
+    lines = refusal(tmp_path, {"compose.yaml": document})
     assert len(lines.splitlines()) == len(HOSTILE)
     for name, (_, words) in HOSTILE.items():
         (line,) = (line for line in lines.splitlines() if line.startswith(f"{tmp_path}/compose.yaml: service {name}: "))
@@ -228,7 +228,7 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
         ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a has this name"),
         ("services: {'..': {image: x}}", "cannot use this value"),
         ('services: {a: {image: x, command: ["a\\0"]}}', "null character"),
-        ("services: {a: {image: x, env_file: /dev/zero}}", "too large"),
+        pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "there is no such file"),
         (
             STATIC + "services: {a: {image: x, command: '-l 10.9.0.2', networks: {default: {ipv4_address: 10.9.0.2}}}}",
