@@ -54,7 +54,6 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.tables import SystemFile
-from onethrone.nemesis.kinds.backends import RESOLVER
 
 ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
@@ -199,8 +198,7 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         system = system_of(plan, ensemble)
         whole = WithServices(system, cluster.services)
         installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
-        only_names = {host: {RESOLVER.name: own[RESOLVER.name]} for host, own in cluster.capabilities.items()}
-        cluster = dataclasses.replace(cluster, capabilities=only_names, programs=stack.enter_context(installed))
+        cluster = dataclasses.replace(cluster, capabilities={}, programs=stack.enter_context(installed))
         history = stack.enter_context(files.temporary_folder()) / "history.jsonl"
         recorder = stack.enter_context(contextlib.closing(Recorder(history)))
         run = msgspec.convert(
