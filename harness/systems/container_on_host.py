@@ -188,16 +188,17 @@ class Setup:
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
 
-    def server_processes(self) -> list[int]:
-        """Process 1 and what descends from it, as the host numbers them."""
+    def processes_for_faketime(self) -> list[int]:
+        """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
         parents = {}
         for name in filter(str.isdecimal, os.listdir("/proc")):
             with contextlib.suppress(OSError, IndexError):
                 parents[int(name)] = int(_stat(int(name))[1])
         try:
-            pids = [_running(self.base)["init"][0]]
+            status = _running(self.base)
         except (OSError, KeyError):
             return []
+        pids = [] if status.get("lacks_faketime") else [status["init"][0]]
         for pid in pids:
             pids += [child for child, parent in parents.items() if parent == pid]
         return pids
@@ -296,7 +297,7 @@ def keep_mounts_private() -> None:
 
 
 def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False) -> int:
-    """Start a program of the host, without our libfaketime.  `streams` says what replaces its descriptors."""
+    """Start a program of the host.  `streams` says what replaces its descriptors."""
     pid = os.fork()
     if pid:
         return pid
@@ -540,16 +541,18 @@ class Launcher:
                 raise
 
     def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
-        """Give the container our libfaketime, if we have it and its C library can load it.  Returns the mounts."""
-        library, clock = os.environ.get("LD_PRELOAD", ""), os.environ.get("FAKETIME_TIMESTAMP_FILE")
-        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS) if clock else b""
-        if not (clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+        """Give the container our libfaketime, if a fault needs it and its C library can load it.  Returns the mounts."""
+        library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
+        if not (library and clock):
+            return []
+        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS)
+        if not (libc and all(version in libc for version in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+            self._report(lacks_faketime=True)
             return []
         environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
         environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
-        semaphore, memory = _libc_getenv("FAKETIME_SHARED").split()
+        semaphore, memory = environment["FAKETIME_SHARED"].split()
         shared = [f"/dev/shm/sem.{semaphore[1:]}", f"/dev/shm{memory}"]
-        environment["FAKETIME_SHARED"] = f"{semaphore} {memory}"
         for path in shared:
             os.chmod(path, 0o666)  # an entrypoint may change its user
         folders = [os.path.dirname(clock)]
@@ -560,13 +563,6 @@ class Launcher:
             _bind(library, "/dev/libfaketime.so", read_only=True),
             *(_bind(path, path, read_only=path in folders) for path in [*shared, *folders]),
         ]
-
-
-def _libc_getenv(name: str) -> str:
-    """A variable that a library may have set since Python read them."""
-    getenv = ctypes.CDLL(None).getenv
-    getenv.restype = ctypes.c_char_p
-    return os.fsdecode(getenv(name.encode()) or b"")
 
 
 def run(base: str, argv: Sequence[str]) -> int:

@@ -36,9 +36,18 @@ class Container:
         process = linux.Identity(*self._status().get(role, (0, 0)))
         return process if linux.alive(process) else None
 
+    @property
+    def init(self) -> linux.Identity | None:
+        """Process 1, while it runs.  It leads a process group."""
+        return self._living("init")
+
+    def lacks_faketime(self) -> bool:
+        """Whether the launcher has found that the image cannot load our libfaketime."""
+        return bool(self._status().get("lacks_faketime"))
+
     def stop(self) -> bool:
         """Send process 1 its stop signal, as Docker does.  False if there is no such process."""
-        if init := self._living("init"):
+        if init := self.init:
             linux.send(init, self._status().get("stop_signal", 0))
         return init is not None
 

@@ -28,6 +28,8 @@ The rules:
 2.  The file is replaced in one rename.
 3.  A change counts when a reading of the clock, the server's own or that of a probe under the same library, file and
     start, shows lead and rate.  Where the skew is in a process's vDSO, the probe gets a copy of that.
+4.  What starts a container must keep a true clock.  So an idle *anchor* loads the library first, and the container
+    shares its `start`.  If the image's C library cannot load ours, only the wall clock is skewed, in the vDSO.
 """
 
 from __future__ import annotations
@@ -70,6 +72,15 @@ class Skew(NamedTuple):
 
 
 NO_SKEW = Skew(0, 0, 1.0)
+_ANCHOR = """# onethrone: anchor of a container's clock
+import os
+os.write(1, b".")
+os.read(0, 1)
+"""
+
+
+def _shared_names(pid: int) -> str:
+    return "/faketime_sem_%d /faketime_shm_%d" % (pid, pid)
 
 
 def replace_file(path: str, text: str) -> None:
@@ -90,6 +101,7 @@ class FakeClock:
         self.skew = NO_SKEW
         self.base_lead = 0  # the lead that stays when no fault skews the clock
         self.faults: dict[str, dict[str, Any]] = {}
+        self.anchor: subprocess.Popen[bytes] | None = None
         self.write()
 
     def environment(self) -> dict[str, str]:
@@ -108,6 +120,30 @@ class FakeClock:
         if self.mode == "wall":
             environment["FAKETIME_DONT_FAKE_MONOTONIC"] = "1"
         return environment
+
+    def anchored_environment(self) -> dict[str, str]:
+        """Rule 4: start an anchor, and return what the launcher of a container needs.  Raises Refused and OSError."""
+        self.drop_anchor()
+        if not (environment := self.environment()):
+            return {}
+        argv = [sys.executable, "-I", "-S", "-c", _ANCHOR]
+        self.anchor = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+        assert self.anchor.stdout is not None
+        select.select([self.anchor.stdout], [], [], DEADLINES.blocking(5))
+        environment["ONETHRONE_PRELOAD"] = environment.pop("LD_PRELOAD")
+        return {**environment, "FAKETIME_SHARED": _shared_names(self.anchor.pid)}
+
+    def drop_anchor(self) -> None:
+        """If the injector dies instead, the anchor exits by itself."""
+        anchor, self.anchor = self.anchor, None
+        if anchor is not None:
+            with anchor:
+                anchor.kill()
+            linux.remove_shared_memory(anchor.pid)
+
+    def use_vdso(self) -> None:
+        """Rule 4.  A JVM waits until given times of its monotonic clock, so that one has to stay true."""
+        self.has_library, self.mode = False, "wall"
 
     def started(self, start: int | None) -> None:
         """A server process is up, and its library was loaded at `start`: from now on the faults in force skew it."""
@@ -272,7 +308,7 @@ def probe(
     With `patched`, it has the vDSO of that process instead.  Raises ProcessLookupError if that one is gone.
     """
     environment = dict(os.environ, **({} if patched else clock.environment()))
-    environment["FAKETIME_SHARED"] = "/faketime_sem_%d /faketime_shm_%d" % (pid, pid)
+    environment["FAKETIME_SHARED"] = _shared_names(clock.anchor.pid if clock.anchor else pid)
     process = subprocess.Popen(
         [sys.executable, "-S", "-E", "-c", _PROBE],
         stdin=subprocess.PIPE,

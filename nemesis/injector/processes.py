@@ -120,7 +120,8 @@ class ServerProcess:
         assert self.proc is not None
         proc = self.proc
         if self.clock is not None:
-            self.clock.started((yield from _library_start(proc)) if self.clock.has_library else None)
+            loader = (self.clock.anchor and linux.identity(self.clock.anchor.pid)) or proc
+            self.clock.started((yield from _library_start(loader)) if self.clock.has_library else None)
         if self.paused:
             yield from self._stop_threads(proc)
         if not linux.alive(proc) and not self._restarts:
@@ -189,14 +190,17 @@ class ServerProcess:
         """Write the skew into each vDSO that needs it.  Returns the processes to try again.  Raises Refused."""
         if self.clock is None:
             return []
+        if self._container.lacks_faketime():
+            self.clock.use_vdso()
         processes = self.clock.in_vdso(self.own_processes())
         return vdso.apply(processes, self.clock.skew, self.clock.mode == "wall", resume=not self.is_held)
 
     def nudge(self) -> None:
         """Wake the process from epoll, so that it reads its clock; otherwise it may not notice a skew."""
         if self.proc is not None and not self.is_held:
-            linux.signal_group(self.proc, signal.SIGSTOP)
-            linux.signal_group(self.proc, signal.SIGCONT)
+            leader = self._container.init or self.proc
+            linux.signal_group(leader, signal.SIGSTOP)
+            linux.signal_group(leader, signal.SIGCONT)
 
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
@@ -225,6 +229,8 @@ class ServerProcess:
         if self.health is not None:
             self.health.close()
         left = [pid for life in self.lives for pid in life.destroy()]
+        if self.clock is not None:
+            self.clock.drop_anchor()
         supervisor, self.syncs = self.syncs, None
         if supervisor is not None:
             supervisor.close()
@@ -362,7 +368,8 @@ class ServerProcess:
     def _halt(self, number: int) -> bool:
         """Send SIGSTOP or SIGKILL to every process.  Returns whether there was any."""
         if self.proc is not None:  # most are in its group, and a triggered fault has no time to search first
-            linux.signal_group(self.proc, number)
+            for leader in filter(None, (self._container.init, self.proc)):
+                linux.signal_group(leader, number)
         return bool(self.family.signal(number))
 
     def _is_alive(self) -> bool:
@@ -404,7 +411,8 @@ class ServerProcess:
                     environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
                 if self.clock is not None:
                     self.clock.reset()
-                    environment.update(self.clock.environment())
+                    in_container = bool(definition.get("container"))
+                    environment.update(self.clock.anchored_environment() if in_container else self.clock.environment())
                 if definition.get("syncs"):
                     self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition)
                 life = GuardedFamily(

@@ -554,7 +554,7 @@ class Reader:
         self._unchecked_clock = None
         container = self._commands.container
         pids = [pid for pid, _, session in common.living_processes() if session == stand_in]
-        why = clocks.why_not_skewed(container.server_processes() if container else pids)
+        why = clocks.why_not_skewed(container.processes_for_faketime() if container else pids)
         if not (why or container) and self._commands.output(f"test -r {shlex.quote(path)}", END_S)[0] == 1:
             why = f"its user cannot read {path}"
         if why:

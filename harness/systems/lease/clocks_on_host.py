@@ -62,7 +62,7 @@ def why_not_skewed(pids: Iterable[int]) -> str:
             if not _has_library(pid):
                 time.sleep(LOAD_S)
                 if not _has_library(pid):
-                    return f"{name} has not loaded libfaketime: it is static, its libc differs, or LD_PRELOAD was cleared"
+                    return f"{name} has not loaded libfaketime: it is linked statically, or LD_PRELOAD was cleared"
     return ""
 
 

@@ -1,0 +1,214 @@
+"""Every kind of fault reaches a server in its container, or is refused by name.  Nothing is left after `kill -9`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import onethrone
+from onethrone.checker.history import read
+from onethrone.errors import UsageError
+from onethrone.nemesis.faults import KINDS
+from tests.harness.systems.containers import systems
+from tests.support import images
+from tests.support.lab_runs import faults, until
+from tests.support.sandbox import NEEDS_ROOT, sandbox
+
+pytestmark = [pytest.mark.compose, pytest.mark.lab, pytest.mark.timeout(1800)]
+
+Evidence = dict[str, Any]
+REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
+    "kill": ({}, lambda seen: seen["gone"]),
+    "stop": ({}, lambda seen: seen["gone"] and not seen["killed_after_stop"]),
+    "host-kill": ({}, lambda seen: seen["gone"]),
+    "pause": ({}, lambda seen: seen["states"] == ["T"]),
+    "cpu-throttle": ({"percent": 10, "period_ms": 200}, lambda seen: len(seen["pids"]) == 2 and seen["ran_percent"]),
+    "clock": ({"change": "jump", "offset_ms": 60_000}, lambda seen: seen["lead_ms"] > 59_000),
+    "step-down": ({}, lambda seen: "etcdctl version" in seen["answer"]),
+    "cut-clients": ({}, lambda seen: seen["ports"]),
+    "disk-slow": ({"delay_ms": 100}, lambda seen: seen["syncs"] and seen["longest_ms"] >= 100),
+    "disk-failing": ({}, lambda seen: seen["syncs"]),
+    "disk-full": ({}, lambda seen: "free_bytes" in seen),
+    "power-cut": ({}, lambda seen: "lost_bytes" in seen),
+    "wipe": ({}, lambda seen: any(name.startswith("layer/var/lib/etcd/") for name in seen["files"])),
+    "restore": ({}, lambda seen: seen["changed_files"]),
+    "truncate": ({}, lambda seen: seen["file"].startswith("layer/var/lib/etcd/")),
+    "bitflip": ({}, lambda seen: seen["file"].startswith("layer/var/lib/etcd/")),
+    "upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
+    "rolling-upgrade": ({"version": "1"}, lambda seen: seen["runs"].endswith("/rootfs")),
+    "rolling-restart": ({}, lambda seen: seen["gone"]),
+    "cold-start": ({}, lambda seen: seen["gone"]),
+    "new-address": ({}, lambda seen: seen),
+}
+REFUSED = ("freeze", "host-clock", "disk-lying")
+"""A lab has no means for these, with or without containers."""
+OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store")
+
+
+def evidence(run: Path, kind: str) -> Evidence:
+    """What the hosts verified at the start and the end of the faults of this kind."""
+    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)]
+    return {key: value for op in ops for own in op.value.get("evidence", {}).values() for key, value in own.items()}
+
+
+def schedule(folder: Path, *faults: dict[str, Any]) -> Path:
+    import tomli_w
+
+    (path := folder / "schedule.toml").write_text(tomli_w.dumps({"fault": list(faults)}))
+    return path
+
+
+def test_the_table_has_every_kind_that_a_container_could_hide_from() -> None:
+    """A container has the network of its host."""
+    others = {name for name, kind in KINDS.items() if not kind.shaped} - set(OF_THE_NETWORK)
+    assert others == {*REACHED, *REFUSED}
+
+
+@pytest.mark.parametrize("kind", REACHED)
+def test_a_fault_reaches_etcd_in_an_image_without_a_shell(kind: str, tmp_path: Path) -> None:
+    params, shows = REACHED[kind]
+    targets = {} if kind.startswith("rolling") else {"targets": "all" if kind == "cold-start" else "leader"}
+    fault = {"kind": kind, "at": "3s", "for": "6s", **targets, **params}
+    settings = {"version": "2"} if kind == "rolling-upgrade" else {}
+    run = onethrone.run(
+        systems.etcd(tmp_path), hosts="lab:3", schedule=schedule(tmp_path, fault), settings=settings, results=tmp_path
+    )
+    print(f"{kind}: reached: {evidence(run.path, kind)}")
+    assert shows(evidence(run.path, kind))
+    assert run.violations == []
+
+
+@pytest.mark.parametrize("kind", REFUSED)
+def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path: Path) -> None:
+    params = {"change": "jump", "offset_ms": 1000} if kind == "host-clock" else {}
+    path = schedule(tmp_path, {"kind": kind, "at": "1s", "for": "1s", "targets": "leader", **params})
+    with pytest.raises(UsageError, match=kind):
+        onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
+
+
+def test_a_trigger_sees_the_containers_output(tmp_path: Path) -> None:
+    waiting = {"kind": "pause", "at": "1s", "for": "1s", "targets": "reporter"}
+    waiting_for = {"when": {"event": "elected", "within_s": 40}}
+    path = schedule(tmp_path, waiting | waiting_for, {"kind": "kill", "at": "2s", "for": "45s", "targets": "leader"})
+    run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
+    assert {"late_ms", "states"} <= evidence(run.path, "pause").keys()
+
+
+@pytest.mark.parametrize(("flags", "loses"), [("", False), ("--unsafe-no-fsync", True)])
+def test_a_power_cut_takes_from_the_layer_what_was_not_synced(flags: str, loses: bool, tmp_path: Path) -> None:
+    path = schedule(tmp_path, {"kind": "power-cut", "at": "10s", "for": "1s", "targets": "all"})
+    settings = {"flags": flags}
+    run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, settings=settings, results=tmp_path)
+    assert "unmodeled" not in evidence(run.path, "power-cut")
+    assert bool(run.violations) is loses, run.summary
+
+
+# ---- candidates ------------------------------------------------------------------------------------------------------
+
+WATCHER = """#!/usr/bin/python3
+import os, time
+while True:
+    print("ACT" if os.environ["ONETHRONE_NAME"] == "n1" else "WANT")
+    print("ahead", round(time.time() - float(open("/proc/uptime").read().split()[0])))
+    time.sleep(0.2)
+"""
+STATIC_WATCHER = """#!/bin/busybox sh
+while true; do
+    test $ONETHRONE_NAME = n1 && echo ACT
+    echo ahead $(($(date +%s) - $(cut -d. -f1 /proc/uptime))); sleep 0.2
+done
+"""
+
+
+@pytest.mark.parametrize("backend", ["faketime", "vdso"])
+def test_a_clock_fault_reaches_a_candidate_whatever_its_libc(backend: str, tmp_path: Path) -> None:
+    if backend == "faketime":
+        image = images.python().derive("watcher", {"/watch": WATCHER}, Entrypoint=["gosu", "app", "/watch"])
+        image = image.derive("watcher", Entrypoint=["/watch"], User="app")
+    else:
+        image = images.Image("watcher", [images.installed("/bin/busybox")])
+        image = image.derive("watcher", {"/watch": STATIC_WATCHER}, Entrypoint=["/watch"])
+    fault = {"kind": "clock", "at": "2s", "for": "4s", "targets": "n1", "change": "jump", "offset_ms": 500_000}
+    run = onethrone.run(
+        store="none", candidate=str(image.archive()), schedule=schedule(tmp_path, fault), results=tmp_path
+    )
+    [log] = run.path.glob("**/n1/server.log")
+    leads_s = [int(line.split()[1]) for line in log.read_text().splitlines() if line.startswith("ahead")]
+    assert evidence(run.path, "clock")["backend"] == backend
+    assert max(leads_s) - leads_s[0] >= 499
+
+
+ELECTOR = """#!/usr/bin/python3
+import json, os, re, ssl, sys, time, urllib.request
+text, me = open(os.environ["KUBECONFIG"]).read(), os.environ["ONETHRONE_NAME"]
+url = re.search('server: "(.*?)"', text)[1] + "/apis/coordination.k8s.io/v1/namespaces/default/leases"
+headers = {"Authorization": "Bearer " + re.search('token: "(.*?)"', text)[1], "Content-Type": "application/json"}
+lease_s, name, seen, seen_at, held_until = float(os.environ["ONETHRONE_LEASE_S"]), sys.argv[1], None, 0, 0
+
+def call(method, path, body=None):
+    request = urllib.request.Request(url + path, body and json.dumps(body).encode(), headers, method=method)
+    return json.load(urllib.request.urlopen(request, timeout=1, context=ssl._create_unverified_context()))
+
+while True:
+    try:
+        if seen is None:
+            seen = ""
+            call("POST", "", {"metadata": {"name": name}, "spec": {}})
+        lease, now = call("GET", "/" + name), time.monotonic()
+        if lease["metadata"]["resourceVersion"] != seen:
+            seen, seen_at = lease["metadata"]["resourceVersion"], now
+        if lease["spec"].get("holderIdentity") in (None, me) or now > seen_at + lease_s:
+            lease["spec"], lease["metadata"]["annotations"] = {"holderIdentity": me}, {"at": str(now)}
+            call("PUT", "/" + name, lease)
+            held_until = now + lease_s / 2
+    except OSError as error:
+        seen = seen or None
+    if time.monotonic() < held_until:
+        print("ACT")
+    time.sleep(0.3)
+"""
+
+
+def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path) -> None:
+    image = images.python().derive("elector", {"/elector": ELECTOR}, Entrypoint=["/elector"], User="65532:65532")
+    kill = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
+    path = schedule(tmp_path, kill, kill | {"kind": "pause", "at": "22s"})
+    with images.registry() as served:
+        candidate = f"{served.push(image)} my-lease"
+        run = onethrone.run(store="kubernetes", candidate=candidate, lease_s=5, schedule=path, results=tmp_path)
+    print(run.summary)
+    assert run.violations == []
+    assert len({op.process for op in run.ops() if op.f == "act"}) >= 2
+    assert evidence(run.path, "pause")["states"] == ["T"]
+
+
+# ---- however we die --------------------------------------------------------------------------------------------------
+
+
+@NEEDS_ROOT
+@pytest.mark.parametrize("victim", ["controller", "injector", "lab"])
+def test_without_root_nothing_is_left_after_kill_9(victim: str) -> None:
+    with sandbox(ordinary=True) as machine:
+        system = systems.toy(machine.home)
+        path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
+        before = machine.traces()
+        controller = machine.start_onethrone(
+            "run", "--system", system, "--hosts", "lab:3", "--schedule", path, "--heal-after", "10s"
+        )
+        history = machine.home / "results/current/history.jsonl"
+
+        def is_paused() -> bool:
+            assert controller.poll() is None, controller.communicate()
+            return history.exists() and bool(faults(history, "ok"))
+
+        until(is_paused, 300, "the fault is in force")
+        pattern = {"controller": "import main", "injector": "pyz serve", "lab": "provision.supervisor"}[victim]
+        pids = [line.split()[1] for line in machine.traces() if line.startswith("process") and pattern in line]
+        assert pids
+        assert any("sh -c trap" in line for line in machine.traces())
+        machine.as_root(f"kill -9 {max(pids, key=int) if victim == 'injector' else ' '.join(pids)}")
+        controller.communicate(timeout=900)
+        until(lambda: machine.traces() == before, 120, "everything is gone", every_s=1)
