@@ -301,7 +301,7 @@ class RunOptions(TypedDict, total=False):
         str,
         Flag(
             "The program that competes for the lease, and prints ACT while it leads. The files that the command names "
-            "are sent to the hosts.",
+            "are sent to the hosts. It may begin with an image, such as ghcr.io/me/operator:1.2.",
             "COMMAND",
         ),
     ]

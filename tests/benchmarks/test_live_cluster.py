@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import statistics
-import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -18,25 +17,14 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from tests.support.processes import ONETHRONE, wait_for_exit
+from tests.benchmarks.first_lines import seconds_until
+from tests.support.processes import ONETHRONE
 
 pytestmark = pytest.mark.benchmark
 
 STARTS = 5
 FAULTS = 30
 PROGRAM = "import onethrone\nwith onethrone.Cluster(hosts='lab:3'): print('ready', flush=True)"
-
-
-def seconds_until(command: list[str], words: str, folder: Path) -> float:
-    """The time until the command prints a line with these words.  Then it is interrupted."""
-    started = time.monotonic()
-    process = subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    assert process.stdout is not None
-    assert any(words in line for line in process.stdout)
-    took_s = time.monotonic() - started
-    process.terminate()
-    wait_for_exit(process, 120)
-    return took_s
 
 
 def test_a_cluster_is_ready_in_at_most_twice_the_time_that_run_needs_to_its_first_leader(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import tomli_w
 
 import onethrone
 from onethrone.checker.history import read
@@ -55,8 +56,6 @@ def evidence(run: Path, kind: str) -> Evidence:
 
 
 def schedule(folder: Path, *faults: dict[str, Any]) -> Path:
-    import tomli_w
-
     (path := folder / "schedule.toml").write_text(tomli_w.dumps({"fault": list(faults)}))
     return path
 
@@ -67,18 +66,18 @@ def test_the_table_has_every_kind_that_a_container_could_hide_from() -> None:
     assert others == {*REACHED, *REFUSED}
 
 
-@pytest.mark.parametrize("kind", REACHED)
-def test_a_fault_reaches_etcd_in_an_image_without_a_shell(kind: str, tmp_path: Path) -> None:
-    params, shows = REACHED[kind]
-    targets = {} if kind.startswith("rolling") else {"targets": "all" if kind == "cold-start" else "leader"}
-    fault = {"kind": kind, "at": "3s", "for": "6s", **targets, **params}
-    settings = {"version": "2"} if kind == "rolling-upgrade" else {}
-    run = onethrone.run(
-        systems.etcd(tmp_path), hosts="lab:3", schedule=schedule(tmp_path, fault), settings=settings, results=tmp_path
-    )
-    print(f"{kind}: reached: {evidence(run.path, kind)}")
-    assert shows(evidence(run.path, kind))
-    assert run.violations == []
+@pytest.mark.parametrize("kinds", [[kind for kind in REACHED if kind != "disk-full"], ["disk-full"]], ids=["others", "full"])
+def test_faults_reach_etcd_in_an_image_without_a_shell(kinds: list[str], tmp_path: Path) -> None:
+    """For `disk-full`, a run keeps all data in memory, so it has a run of its own."""
+    with onethrone.Cluster(systems.etcd(tmp_path), hosts="lab:3", kinds=kinds, results=tmp_path) as cluster:
+        for kind in kinds:
+            targets = () if kind.startswith("rolling") else ("all" if kind == "cold-start" else "leader",)
+            cluster.fault(kind, *targets, for_s=5, **REACHED[kind][0]).heal()
+            cluster.wait_for_convergence()
+    seen = {kind: evidence(cluster.folder, kind) for kind in kinds}
+    print(*(f"{kind}: reached: {seen[kind]}" for kind in kinds), sep="\n")
+    assert [kind for kind in kinds if not REACHED[kind][1](seen[kind])] == []
+    assert cluster.result.violations == []
 
 
 @pytest.mark.parametrize("kind", REFUSED)
@@ -94,7 +93,7 @@ def test_a_trigger_sees_the_containers_output(tmp_path: Path) -> None:
     waiting_for = {"when": {"event": "elected", "within_s": 40}}
     path = schedule(tmp_path, waiting | waiting_for, {"kind": "kill", "at": "2s", "for": "45s", "targets": "leader"})
     run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
-    assert {"late_ms", "states"} <= evidence(run.path, "pause").keys()
+    assert {"late_ms", "states"} <= evidence(run.folder, "pause").keys()
 
 
 @pytest.mark.parametrize(("flags", "loses"), [("", False), ("--unsafe-no-fsync", True)])
@@ -102,7 +101,7 @@ def test_a_power_cut_takes_from_the_layer_what_was_not_synced(flags: str, loses:
     path = schedule(tmp_path, {"kind": "power-cut", "at": "10s", "for": "1s", "targets": "all"})
     settings = {"flags": flags}
     run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, settings=settings, results=tmp_path)
-    assert "unmodeled" not in evidence(run.path, "power-cut")
+    assert "unmodeled" not in evidence(run.folder, "power-cut")
     assert bool(run.violations) is loses, run.summary
 
 
@@ -126,8 +125,7 @@ done
 @pytest.mark.parametrize("backend", ["faketime", "vdso"])
 def test_a_clock_fault_reaches_a_candidate_whatever_its_libc(backend: str, tmp_path: Path) -> None:
     if backend == "faketime":
-        image = images.python().derive("watcher", {"/watch": WATCHER}, Entrypoint=["gosu", "app", "/watch"])
-        image = image.derive("watcher", Entrypoint=["/watch"], User="app")
+        image = images.python().derive("watcher", {"/watch": WATCHER}, Entrypoint=["/watch"], User="app")
     else:
         image = images.Image("watcher", [images.installed("/bin/busybox")])
         image = image.derive("watcher", {"/watch": STATIC_WATCHER}, Entrypoint=["/watch"])
@@ -135,9 +133,9 @@ def test_a_clock_fault_reaches_a_candidate_whatever_its_libc(backend: str, tmp_p
     run = onethrone.run(
         store="none", candidate=str(image.archive()), schedule=schedule(tmp_path, fault), results=tmp_path
     )
-    [log] = run.path.glob("**/n1/server.log")
+    [log] = run.folder.glob("**/n1/server.log")
     leads_s = [int(line.split()[1]) for line in log.read_text().splitlines() if line.startswith("ahead")]
-    assert evidence(run.path, "clock")["backend"] == backend
+    assert evidence(run.folder, "clock")["backend"] == backend
     assert max(leads_s) - leads_s[0] >= 499
 
 
@@ -182,7 +180,7 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
     print(run.summary)
     assert run.violations == []
     assert len({op.process for op in run.ops() if op.f == "act"}) >= 2
-    assert evidence(run.path, "pause")["states"] == ["T"]
+    assert evidence(run.folder, "pause")["states"] == ["T"]
 
 
 # ---- however we die --------------------------------------------------------------------------------------------------
