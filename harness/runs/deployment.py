@@ -556,7 +556,8 @@ class Deployment:
 
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
-        return next((line for line in reversed(self._last_lines(host)) if line.endswith(EXEC_ERRORS)), "")
+        lines = reversed(self._last_lines(host))
+        return next((line for line in lines if line.endswith(EXEC_ERRORS) or container_on_host.NOT_STARTED in line), "")
 
     def exit_reason(self, host: str) -> str:
         """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""

@@ -33,6 +33,7 @@ from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import program_cache, tools
+from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
@@ -59,9 +60,12 @@ class UnrunnableCommand(UsageError):
         for host, line in last_lines.items():
             hosts_of.setdefault(line[:300], []).append(host)
         problem = "a program or library that the server needs is missing, or may not be run"
+        remedy = f"{HIDDEN}\n  Install it there for every user, or name it under [programs] in a system file."
+        if any(NOT_STARTED in line for line in hosts_of):
+            problem, remedy = "the image cannot run this", "Check the entrypoint, the command and the user."
         super().__init__(
             "\n".join(f"{', '.join(hosts)}: {problem}" + f": {line}" * bool(line) for line, hosts in hosts_of.items()),
-            remedy=f"{HIDDEN}\n  Install it there for every user, or name it under [programs] in a system file.",
+            remedy=remedy,
         )
 
 

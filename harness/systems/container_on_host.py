@@ -46,6 +46,8 @@ SHARED = "/run/onethrone-shared"
 """Holds the volumes that have a name.  All hosts of a lab see this folder (`harness.hosts.provision.lab_host`)."""
 FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
 """Docker's exit statuses for what did not start."""
+NOT_STARTED = "the container cannot be started: "
+"""Begins the line that says why."""
 HOST_VARIABLES = "ONETHRONE_HOST_VARIABLES"
 """The names of the variables that a shell on the host started with.  Those that it adds reach the container."""
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -61,14 +63,20 @@ CAPABILITIES = [
     "SYS_CHROOT".split()
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog userfaultfd".split()
-"""Of the system calls that Docker refuses, those that need no capability."""
+REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog unshare userfaultfd".split()
+SECCOMP_RULES: list[dict[str, Any]] = [
+    {"names": REFUSED_CALLS},
+    {"names": ["clone3"], "errnoRet": errno.ENOSYS},
+    {"names": ["clone"], "args": [{"index": 0, "value": 1 << 28, "valueTwo": 1 << 28, "op": "SCMP_CMP_MASKED_EQ"}]},
+    {"names": ["socket"], "args": [{"index": 0, "value": 40, "op": "SCMP_CMP_EQ"}]},
+]
+"""Of what Docker refuses, that which needs no capability.  The last two are CLONE_NEWUSER and AF_VSOCK."""
 MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
 READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
 LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
-_CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER, _AF_VSOCK = 0x20000, 4, 1 << 14, 1 << 19, 36, 40
+_CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
 
 
 class NotStarted(Exception):
@@ -183,10 +191,10 @@ class Setup:
         return [*(() if entrypoint in (None, [""]) else entrypoint), *(command or ())]
 
     def volumes(self) -> list[dict[str, Any]]:
-        """Its own and the image's, each after those that it lies in."""
+        """Its own and the image's."""
         of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
-        return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
+        return [{**by_target[target], "target": target} for target in by_target if target != "/"]
 
     def processes_for_faketime(self) -> list[int]:
         """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
@@ -391,6 +399,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
+        os.chmod(self._folder, 0o700)  # a container can leave setuid programs in there
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
@@ -429,8 +438,7 @@ class Launcher:
         options = ["--log", f"file:{log}", "--log-format", "json"]
         if status := _wait(_spawn([*_crun(self._folder), *options, *arguments, "server"], self._streams)):
             with open(log, errors="replace") as lines:
-                messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
-            message = messages[-1] if messages else f"crun ended with status {status}"
+                message = [f"crun ended with status {status}", *re.findall(r'"msg":"(.*?)","level"', lines.read())][-1]
             is_missing = "executable file" in message and "not found" in message
             raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
 
@@ -464,10 +472,6 @@ class Launcher:
                 **dict.fromkeys(("inheritable", "ambient"), low_ports),
             },
         }
-        refused: list[dict[str, Any]] = [
-            {"names": REFUSED_CALLS},
-            {"names": ["socket"], "args": [{"index": 0, "value": _AF_VSOCK, "op": "SCMP_CMP_EQ"}]},
-        ]
         linux = {
             "namespaces": [{"type": kind} for kind in ("mount", "pid", "uts", "ipc")],
             "maskedPaths": [*MASKED, "/sys/firmware"],
@@ -475,7 +479,7 @@ class Launcher:
             "seccomp": {
                 "defaultAction": "SCMP_ACT_ALLOW",
                 "flags": ["SECCOMP_FILTER_FLAG_SPEC_ALLOW"],
-                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in refused],
+                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in SECCOMP_RULES],
             },
         }
         return {
@@ -483,7 +487,7 @@ class Launcher:
             "root": {"path": self._root},
             "hostname": setup.hostname,
             "process": process,
-            "mounts": mounts,
+            "mounts": sorted(mounts, key=lambda mount: mount["destination"].count("/")),
             "linux": linux,
         }
 
@@ -572,7 +576,7 @@ def run(base: str, argv: Sequence[str]) -> int:
         return Launcher(Setup(base)).run(argv)
     except (NotStarted, OSError, ValueError, TypeError, AttributeError) as error:  # an image.json may hold anything
         status = error.status if isinstance(error, NotStarted) else FAILED
-        print(f"the container cannot be started: {error}", file=sys.stderr, flush=True)
+        print(f"{NOT_STARTED}{error}", file=sys.stderr, flush=True)
         if status == FAILED:
             os.makedirs(os.path.join(base, FOLDER), exist_ok=True)
             _save(os.path.join(base, FOLDER, "status.json"), {"failed": str(error)})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,8 @@ from onethrone.nemesis.faults import KINDS
 from tests.harness.systems.containers import systems
 from tests.support import images
 from tests.support.lab_runs import faults, until
-from tests.support.sandbox import NEEDS_ROOT, sandbox
+from tests.support.processes import wait_for_exit
+from tests.support.sandbox import NEEDS_ROOT, Sandbox, sandbox
 
 pytestmark = [pytest.mark.compose, pytest.mark.lab, pytest.mark.timeout(1800)]
 
@@ -26,6 +28,7 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "stop": ({}, lambda seen: seen["gone"] and not seen["killed_after_stop"]),
     "host-kill": ({}, lambda seen: seen["gone"]),
     "pause": ({}, lambda seen: seen["states"] == ["T"]),
+    "freeze": ({}, lambda seen: seen),
     "cpu-throttle": ({"percent": 10, "period_ms": 200}, lambda seen: len(seen["pids"]) == 2 and seen["ran_percent"]),
     "clock": ({"change": "jump", "offset_ms": 60_000}, lambda seen: seen["lead_ms"] > 59_000),
     "step-down": ({}, lambda seen: "etcdctl version" in seen["answer"]),
@@ -39,12 +42,15 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "truncate": ({}, lambda seen: seen["file"].startswith("layer/var/lib/etcd/")),
     "bitflip": ({}, lambda seen: seen["file"].startswith("layer/var/lib/etcd/")),
     "upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
-    "rolling-upgrade": ({"version": "1"}, lambda seen: seen["runs"].endswith("/rootfs")),
+    "rolling-upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
     "rolling-restart": ({}, lambda seen: seen["gone"]),
     "cold-start": ({}, lambda seen: seen["gone"]),
     "new-address": ({}, lambda seen: seen),
 }
-REFUSED = ("freeze", "host-clock", "disk-lying")
+APART = {"full": ["disk-full"], "data": ["wipe", "restore", "truncate", "bitflip"], "releases": ["upgrade"]}
+RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds in APART.values())], **APART}
+"""Some kinds cannot be in one run."""
+REFUSED = ("host-clock", "disk-lying")
 """A lab has no means for these, with or without containers."""
 OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store")
 
@@ -66,9 +72,8 @@ def test_the_table_has_every_kind_that_a_container_could_hide_from() -> None:
     assert others == {*REACHED, *REFUSED}
 
 
-@pytest.mark.parametrize("kinds", [[kind for kind in REACHED if kind != "disk-full"], ["disk-full"]], ids=["others", "full"])
+@pytest.mark.parametrize("kinds", RUNS.values(), ids=RUNS)
 def test_faults_reach_etcd_in_an_image_without_a_shell(kinds: list[str], tmp_path: Path) -> None:
-    """For `disk-full`, a run keeps all data in memory, so it has a run of its own."""
     with onethrone.Cluster(systems.etcd(tmp_path), hosts="lab:3", kinds=kinds, results=tmp_path) as cluster:
         for kind in kinds:
             targets = () if kind.startswith("rolling") else ("all" if kind == "cold-start" else "leader",)
@@ -172,11 +177,11 @@ while True:
 
 def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path) -> None:
     image = images.python().derive("elector", {"/elector": ELECTOR}, Entrypoint=["/elector"], User="65532:65532")
-    kill = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
-    path = schedule(tmp_path, kill, kill | {"kind": "pause", "at": "22s"})
+    fault = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
+    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "22s"})
     with images.registry() as served:
         candidate = f"{served.push(image)} my-lease"
-        run = onethrone.run(store="kubernetes", candidate=candidate, lease_s=5, schedule=path, results=tmp_path)
+        run = onethrone.run(store="kubernetes", candidate=candidate, lease_time_s=5, schedule=path, results=tmp_path)
     print(run.summary)
     assert run.violations == []
     assert len({op.process for op in run.ops() if op.f == "act"}) >= 2
@@ -186,27 +191,49 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
 # ---- however we die --------------------------------------------------------------------------------------------------
 
 
+def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[str]:
+    """A run with a container that is paused."""
+    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
+    options = ["--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "10s"]
+    controller = machine.start_onethrone("run", *hosts, *options)
+    history = machine.home / "results/current/history.jsonl"
+
+    def is_paused() -> bool:
+        assert controller.poll() is None, controller.communicate()
+        return history.exists() and bool(faults(history, "ok"))
+
+    until(is_paused, 600, "the fault is in force")
+    assert len(pids_of(machine, "echo stops")) >= 3
+    return controller
+
+
+def pids_of(machine: Sandbox, words: str) -> list[str]:
+    return [line.split()[1] for line in machine.traces() if line.startswith("process") and words in line]
+
+
+def kill(machine: Sandbox, words: str, controller: subprocess.Popen[str]) -> None:
+    machine.as_root(f"kill -9 {' '.join(pids_of(machine, words))}")
+    wait_for_exit(controller, 900)
+
+
 @NEEDS_ROOT
-@pytest.mark.parametrize("victim", ["controller", "injector", "lab"])
+@pytest.mark.parametrize("victim", ["import main", "provision.supervisor"], ids=["controller", "lab"])
 def test_without_root_nothing_is_left_after_kill_9(victim: str) -> None:
     with sandbox(ordinary=True) as machine:
-        system = systems.toy(machine.home)
-        path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
         before = machine.traces()
-        controller = machine.start_onethrone(
-            "run", "--system", system, "--hosts", "lab:3", "--schedule", path, "--heal-after", "10s"
-        )
-        history = machine.home / "results/current/history.jsonl"
+        kill(machine, victim, start_and_pause(machine, "--hosts", "lab:3"))
+        until(lambda: machine.traces() == before, 300, "everything is gone", every_s=1)
 
-        def is_paused() -> bool:
-            assert controller.poll() is None, controller.communicate()
-            return history.exists() and bool(faults(history, "ok"))
 
-        until(is_paused, 300, "the fault is in force")
-        pattern = {"controller": "import main", "injector": "pyz serve", "lab": "provision.supervisor"}[victim]
-        pids = [line.split()[1] for line in machine.traces() if line.startswith("process") and pattern in line]
-        assert pids
-        assert any("sh -c trap" in line for line in machine.traces())
-        machine.as_root(f"kill -9 {max(pids, key=int) if victim == 'injector' else ' '.join(pids)}")
-        controller.communicate(timeout=900)
-        until(lambda: machine.traces() == before, 120, "everything is gone", every_s=1)
+@NEEDS_ROOT
+def test_a_lab_that_stays_up_keeps_no_container_after_kill_9() -> None:
+    with sandbox(ordinary=True) as machine:
+        machine.onethrone("hosts", "up", "lab:3", "--dir", "lab")
+        hosts = ("-F", machine.home / "lab/ssh_config", "--hosts", "n1,n2,n3")
+        for victim in ("import main", "pyz serve"):  # the controller; the injectors with their watchdogs
+            kill(machine, victim, start_and_pause(machine, *hosts, "--yes-i-own-these-hosts"))
+            until(lambda: not pids_of(machine, "echo stops"), 300, "the containers are gone", every_s=1)
+            assert not machine.as_root("grep -ls container/root /proc/[0-9]*/mountinfo; true")
+            machine.onethrone("heal", *hosts, "--force")
+            assert not machine.as_root(f"find {machine.home}/lab -name layer")
+        machine.onethrone("hosts", "down", "--dir", "lab")

@@ -104,6 +104,7 @@ def test_root_in_a_container_cannot_undo_a_fault_or_reach_a_device(tmp_path: Pat
         "echo 1 > /proc/sys/net/ipv4/ip_forward",
         "echo >> /etc/hosts",
         "hostname other",
+        "unshare -U true",
     ]
     script = "; ".join(f"if ({attempt}) >/dev/null 2>&1; then echo '{attempt}'; fi" for attempt in attempts)
     assert installed(tmp_path).shell(f"{script}; grep CapBnd /proc/1/status") == "CapBnd:\t00000000a00405fb"
