@@ -35,7 +35,7 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
     """The request that gives a host's resolver all names and addresses.  Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
-        own = filter(None, (server.hostname, *server.aliases, server.container and server.container.hostname))
+        own = filter(None, (server.hostname, *server.aliases, server.container.hostname if server.container else ""))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
                 remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."

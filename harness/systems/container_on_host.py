@@ -58,22 +58,21 @@ PREDECESSOR_S = 20.0
 """Maximum seconds to wait for the end of the container's last start."""
 
 CAPABILITIES = [
-    f"CAP_{name}"
-    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
-    "SYS_CHROOT".split()
+    *("CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL"),
+    *("CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT"),
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog unshare userfaultfd".split()
 SECCOMP_RULES: list[dict[str, Any]] = [
-    {"names": REFUSED_CALLS},
+    {"names": ["add_key", "keyctl", "request_key", "syslog", "unshare"]},
+    {"names": ["bpf", "io_uring_setup", "perf_event_open", "userfaultfd"]},
     {"names": ["clone3"], "errnoRet": errno.ENOSYS},
     {"names": ["clone"], "args": [{"index": 0, "value": 1 << 28, "valueTwo": 1 << 28, "op": "SCMP_CMP_MASKED_EQ"}]},
     {"names": ["socket"], "args": [{"index": 0, "value": 40, "op": "SCMP_CMP_EQ"}]},
 ]
 """Of what Docker refuses, that which needs no capability.  The last two are CLONE_NEWUSER and AF_VSOCK."""
-MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
-READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
-LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
+MASKED = [f"/proc/{name}" for name in ("acpi", "asound", "kcore", "keys", "sched_debug", "scsi", "timer_list")]
+READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
+LIBRARY_FOLDERS = ("/lib/{}-linux-gnu", "/usr/lib/{}-linux-gnu", "/lib64", "/usr/lib64", "/lib", "/usr/lib")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
 _CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
@@ -137,6 +136,17 @@ def account(root: str, user: str) -> tuple[dict[str, Any], str]:
     gid = int(find(groups, group, "group")[2]) if group else int(row[3]) if row[3].isdecimal() else 0
     others = [] if group or not row[0] else [int(one[2]) for one in groups if row[0] in one[3].split(",")]
     return {"uid": int(row[2]), "gid": gid, "additionalGids": [gid, *others], "umask": 0o022}, row[5] or "/"
+
+
+def can_load(root: str, library: str) -> bool:
+    """Whether the glibc below this root is as new as a library of the host needs it."""
+
+    def newest(content: bytes) -> int:
+        return max(map(int, re.findall(rb"GLIBC_2\.(\d{1,3})[.\0]", content)), default=-1)
+
+    folders = [folder.format(os.uname().machine) for folder in LIBRARY_FOLDERS]
+    usable = [folder for folder in folders if read(root, f"{folder}/libm.so.6")]
+    return bool(usable) and newest(read(root, f"{usable[0]}/libc.so.6")) >= newest(read("/", library))
 
 
 def signal_number(name: str) -> int:
@@ -440,7 +450,9 @@ class Launcher:
             with open(log, errors="replace") as lines:
                 message = [f"crun ended with status {status}", *re.findall(r'"msg":"(.*?)","level"', lines.read())][-1]
             is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
+            raise NotStarted(
+                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
+            )
 
     def _mount_root(self) -> None:
         os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
@@ -549,8 +561,7 @@ class Launcher:
         library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
         if not (library and clock):
             return []
-        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS)
-        if not (libc and all(version in libc for version in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+        if not can_load(self._root, library):
             self._report(lacks_faketime=True)
             return []
         environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
@@ -595,7 +606,7 @@ def _running(base: str) -> dict[str, Any]:
 
 
 def execute(base: str, argv: Sequence[str]) -> int:
-    """Rule 5.  crun gives the command a session of its own, so a second process of ours waits for our death."""
+    """Rule 5.  crun gives the command a session of its own, so a fork of ours waits for our death."""
     try:
         os.environ["PATH"] = _running(base)["path"]
     except (OSError, KeyError):

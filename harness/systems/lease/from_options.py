@@ -72,7 +72,9 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     links = [_link(label, name) for label, (name, _) in uploads.items()]
     packages, version = _packages(options.pypi)
     if image and packages:
-        raise UsageError("a candidate in an image cannot use it; install the package in the image", where=Option("pypi"))
+        raise UsageError(
+            "a candidate in an image cannot use it; install the package in the image", where=Option("pypi")
+        )
     store = checked_store(options, folder)
     is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
     keys = {

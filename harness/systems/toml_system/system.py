@@ -36,7 +36,14 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import Timeout
-from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, images, programs, steps_on_host
+from onethrone.harness.systems.toml_system import (
+    claims,
+    clients_on_host,
+    commands_on_host,
+    images,
+    programs,
+    steps_on_host,
+)
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.names import ServerNames

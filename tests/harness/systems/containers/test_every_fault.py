@@ -194,7 +194,7 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
 def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[str]:
     """A run with a container that is paused."""
     path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
-    options = ["--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "10s"]
+    options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "20s")
     controller = machine.start_onethrone("run", *hosts, *options)
     history = machine.home / "results/current/history.jsonl"
 
@@ -208,7 +208,7 @@ def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[st
 
 
 def pids_of(machine: Sandbox, words: str) -> list[str]:
-    return [line.split()[1] for line in machine.traces() if line.startswith("process") and words in line]
+    return [line.split()[0] for line in machine.as_root("ps -ww -eo pid=,args=").splitlines() if words in line]
 
 
 def kill(machine: Sandbox, words: str, controller: subprocess.Popen[str]) -> None:

@@ -37,8 +37,10 @@ def shell(folder: Path, script: str, *has: str) -> str:
     for name in has:
         (programs / name).touch()
     argv = container_on_host.Setup(str(folder)).shell(script, "exec")
-    return " | ".join(argv).replace(" | ".join(way := container_on_host.launcher(str(folder), "exec")), "IN").replace(
-        shlex.join(way), "IN"
+    return (
+        " | ".join(argv)
+        .replace(" | ".join(way := container_on_host.launcher(str(folder), "exec")), "IN")
+        .replace(shlex.join(way), "IN")
     )
 
 
