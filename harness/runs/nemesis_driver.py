@@ -446,9 +446,8 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
         after = after or f"in {op.value['in_place_ms']:.0f} ms"
         changes = describe_changes(op.f, op.value["evidence"])
         return f"{resolved.fault.id} {_describe_fault(resolved)}{changes and ': '}{changes}  [verified {after}]"
-    if not resolved.hosts:
-        return f"{short}: {op.error}"
-    return f"{resolved.fault.id} {_describe_fault(resolved)}: not in effect: {op.error}"
+    subject = f"{resolved.fault.id} {_describe_fault(resolved)}: not in effect" if resolved.hosts else short
+    return f"{subject}: {op.error}"
 
 
 def _arm_progress_line(op: RecordOp) -> str:

@@ -817,7 +817,7 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     starved (`checker.excuses`).
     """
     ports = () if isinstance(system, AttachedSystem) else system.profile().ports  # attached servers still hold theirs
-    reachable = reachability.recheck(cluster.remotes, cluster.addresses, ports, cluster.privilege)
+    reachable = reachability.recheck(cluster.remotes, cluster.current_addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}
     for problem in reachable.problems:
         by_host.setdefault(problem.host, []).append(problem.what)

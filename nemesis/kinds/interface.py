@@ -370,7 +370,7 @@ class Kind:
         raise NotImplementedError
 
     def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
-        """The step between its start and its stop, if a resolved fault has one.  The arguments are as for `requests`."""
+        """The step between its start and its stop, if it has one.  The arguments are as for `requests`."""
         return None
 
     def size(self, params: Params) -> dict[str, float] | None:
