@@ -64,6 +64,7 @@ from onethrone.checker.schema import (
     Stored,
 )
 from onethrone.checker.tcp_backoff import BackoffNotes
+from onethrone.checker.wrong_names import drop_unasked
 
 BATCH_OPS = 50_000
 """Number of ops of servers, nemesis and controller that are buffered before a dispatch."""
@@ -230,20 +231,10 @@ class Dispatcher:
             earlier = self._counted_steps.pop(step.fault, [])
             for one in earlier if earlier and op.time - earlier[0].time < IDLE_MAX_NS else ():
                 if one.value.asks:
-                    self._drop_unasked(one.value, step.unasked)
+                    drop_unasked(one.value, [each.value for each in earlier], step, self.run.effects)
                 elif step.met_nothing:
                     one.value.effects_after &= ~counted
                     one.value.met_nothing = True
-
-    def _drop_unasked(self, step: FaultOp, unasked: list[str]) -> None:
-        """A name is wrong only for the hosts that looked something up."""
-        assert self.run is not None
-        asks = step.asks or {}
-        step.effects_after &= ~self.run.effects.parse(
-            [{"names": {host: asks[host] for host in unasked if host in asks}}]
-        )
-        step.asks = {host: named for host, named in asks.items() if host not in unasked} or None
-        step.met_nothing = not step.effects_after
 
     def _count_untyped(self, op: Op) -> None:
         if is_custom(op) or note_text(op) is not None:

@@ -230,8 +230,7 @@ class FaultState:
     def _feed_fault(self, op: Op, value: FaultOp) -> bool:
         name, possible = value.fault, self.possible
         before = (possible, self.sure, self.verified, self.explaining, self.small.effects)
-        if op.time > self.last_step:  # noqa: PLR1730 - twice as fast as max
-            self.last_step = op.time
+        self.last_step = op.time if op.time > self.last_step else self.last_step  # twice as fast as max
         if op.type == "invoke":
             self.unanswered.add(name)
         else:

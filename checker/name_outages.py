@@ -61,8 +61,10 @@ class NameOutages:
         self.outages: list[Violation] = []
 
     def update(self, is_over: bool = False) -> None:
-        """Call it after each op, once a name has been wrong; and at the end of the history."""
+        """Call it after each op, and at the end of the history."""
         cluster = self._cluster
+        if not cluster.fault_state.names.is_watching:
+            return
         current = [] if is_over or cluster.fault_state.phase == "end" else self._current()
         for (members, host), since in self._since.items():
             is_long = cluster.now - since > self._least_ns

@@ -380,6 +380,17 @@ def _met_nothing(evidence: Any) -> bool:
     return isinstance(evidence, dict) and 0 in (evidence.get("packets"), evidence.get("syncs"), evidence.get("lookups"))
 
 
+def _looked_up(evidence: dict[str, Any]) -> dict[str, list[str]] | None:
+    looked_up: dict[str, list[str]] = {}
+    for host, own in evidence.items():
+        if type(own) is dict and "lookups" in own:
+            if own["lookups"] == 0:
+                looked_up[host] = []
+            elif type(names := own.get("looked_up")) is dict and names:
+                looked_up[host] = list(names)
+    return looked_up or None
+
+
 def _asks(effects: list[dict[str, Any]]) -> dict[str, list[str]] | None:
     """Merges the valid effects `names`."""
     asks: dict[str, list[str]] = {}
@@ -397,7 +408,7 @@ def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     fault.effects = fault.evidence = None
     fault.asks = None
     if fault.step == "stop":
-        fault.unasked = [host for host, own in evidence.items() if type(own) is dict and own.get("lookups") == 0]
+        fault.looked_up = _looked_up(evidence)
         return
     if outsiders := [host for host in fault.moved if host not in run.ensemble]:
         raise InvalidValue(

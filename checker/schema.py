@@ -608,8 +608,8 @@ class FaultOp(msgspec.Struct, gc=False):
     """Whether every host has counted 0 packets, syncs or lookups at the fault's stop."""
     asks: dict[str, list[str]] | None = msgspec.field(default=None, name="*asks")
     """Its effect `names`: by host, the hosts whose names are wrong for it."""
-    unasked: list[str] = msgspec.field(default_factory=list, name="*unasked")
-    """The hosts that have counted 0 lookups at the fault's stop."""
+    looked_up: dict[str, list[str]] | None = msgspec.field(default=None, name="*met")
+    """At its stop: by host, the names whose lookups it has met.  A host that does not say is missing."""
 
 
 class Stream(msgspec.Struct):

@@ -19,7 +19,8 @@ The rules:
 1.  The bound of a wait grows by the time that the wait shares with an allowance.
 2.  It does so only if both the host that asked and the one that it looked up are among those that wait.  A leader
     steps down by itself, so that bound never grows.
-3.  A host that looked nothing up during the fault has no allowance, and neither has a small fault.
+3.  A host that looked nothing up during the fault had no wrong names, and one that looked up only others' did not lack
+    its own.  Its other links stay gray: one lookup that hangs may have held up the rest.
 4.  With a lease, the allowance is longer by the length of the fault: clients of a store back off.
 5.  The clock of a host's boot stands while it gets wrong answers, and during their allowance.
 
@@ -34,6 +35,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from onethrone.checker.fault_effects import Effects
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.plural import join_with_and, plural
@@ -63,6 +65,20 @@ def allowance_ns(lookups: Lookups | None, times: LookupTimes) -> int:
     return round(at_once_s.get(lookups.answer, failed_s) * 1e9)
 
 
+def drop_unasked(step: FaultOp, steps: list[FaultOp], stop: FaultOp, effects: Effects) -> None:
+    """Applies rule 3, in place, to one of the `steps` of a fault that has come to this `stop`."""
+    asks, looked_up = step.asks or {}, stop.looked_up or {}
+    owners = {name: host for each in steps if each.lookups for name, host in each.lookups.names.items()}
+    met = {}
+    for asker, hosts in asks.items():
+        names = looked_up.get(asker)
+        spares_own = names is not None and all(owners.get(name, asker) != asker for name in names)
+        if names != [] and (kept := [host for host in hosts if not (spares_own and host == asker)]):
+            met[asker] = kept
+    step.effects_after = step.effects_after & ~effects.parse([{"names": asks}]) | effects.parse([{"names": met}])
+    step.asks, step.met_nothing = met or None, not step.effects_after
+
+
 class WrongTime(NamedTuple):
     """Names were wrong from `since` to `until`, and the allowance lasts until `over`.  Times are ns of the run."""
 
@@ -76,15 +92,20 @@ class WrongTime(NamedTuple):
     over: int = FOREVER
     is_cached: bool = False
     """Whether only caches were wrong, after a move."""
+    looked_up: Mapping[str, list[str]] | None = None
+    """`FaultOp.looked_up`."""
 
     def concerns(self, hosts: Collection[str]) -> bool:
         """Whether one of these hosts had a wrong name for one of them."""
         return any(asker in hosts and any(host in hosts for host in named) for asker, named in self.asks.items())
 
     def fields(self) -> dict[str, Any]:
-        """Returns it as one of a violation's `faults`."""
+        """Returns it as one of a violation's `faults`, with only the names that were looked up, if that is known."""
         lookups = msgspec.to_builtins(self.lookups) or {}
         lookups |= {"answer": CACHED} if self.is_cached else {}
+        met = {name for names in (self.looked_up or {}).values() for name in names}
+        if names := {name: host for name, host in lookups.get("names", {}).items() if name in met}:
+            lookups["names"] = names
         own = {"asked": dict(self.asks), "lookups": lookups}
         return {"fault": self.fault, "f": self.f, "hosts": list(self.asks), "surely": False} | own
 
@@ -109,11 +130,12 @@ class WrongNames:
             self._moved.pop(name, None)
         elif step.asks and op.type != "fail" and not is_small:
             since, lookups = (op.time, None) if known is None else (known.since, known.lookups)
-            self._open[name] = WrongTime(name, op.f, step.asks, step.lookups or lookups, since)
+            lookups = step.lookups if step.lookups and (step.lookups.names or not lookups) else lookups
+            self._open[name] = WrongTime(name, op.f, step.asks, lookups, since)
         elif op.type == "ok" and known is not None:
             over = op.time + allowance_ns(known.lookups, self._run.lookup_times)
             over += min(op.time - known.since, BACKOFF_MAX_NS) if self._run.lease else 0
-            self._closed.append(self._open.pop(name)._replace(until=op.time, over=over))
+            self._closed.append(self._open.pop(name)._replace(until=op.time, over=over, looked_up=step.looked_up))
         if step.step == "start" and step.moved and op.type != "fail":
             self._moved[name] = step
         elif op.type == "ok" and name in self._moved:

@@ -22,6 +22,8 @@ The rules:
 6.  Where a kind is not available, a scenario takes the next one that will do, or leaves the fault out.
 7.  A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) aims at the next of them before every second
     basic scenario.  Its first pass may then not fit.
+8.  Each pass has one paired round of a fault of names (`nemesis.name_rounds`) after its basic scenarios, or before
+    each if there are few other kinds.  The other faults are drawn as without it.
 
 Example: the beginning of a schedule for one store and three candidates, with a lease of 4 s.
 
@@ -35,16 +37,17 @@ from __future__ import annotations
 import itertools
 import math
 import random
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import pairs, storm, targets
+from onethrone.nemesis import name_rounds, pairs, storm, targets
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
 from onethrone.nemesis.limits import NO_LIMITS, Limits
+from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
 from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
@@ -76,6 +79,13 @@ class Roles(NamedTuple):
     candidates: int
     store_kinds: Collection[str]
     candidate_kinds: Collection[str]
+    allowances_s: Mapping[str, float] = {}
+    """By answer, how long a wrong name may outlast its fault."""
+
+    @property
+    def has_few_kinds(self) -> bool:
+        """Whether faults of names, if there are any, are what the user has asked for."""
+        return len({*self.store_kinds, *self.candidate_kinds}.difference(NAME_KINDS)) <= storm.FEW_KINDS
 
     def allow(self, kind: str, target: str) -> bool:
         """Whether this kind can hit everybody whom the target may mean, and that is somebody."""
@@ -163,10 +173,13 @@ def draw(
         raise TooShort(f"{duration_s:g} s is too short for faults that outlast the lease; use {least_s:g} s or more")
     _refuse_data_faults_on_small_store(roles)
     drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, limits)
+    answers = name_rounds.affordable({} if roles.has_few_kinds else roles.allowances_s, duration_s)
+    pairings = name_rounds.LEASES if roles.stores else ()
+    paired = NameRounds(random.Random(f"names {seed}"), pairings, roles.allow, lease_s, storm.SETTLE_S, answers)
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
     warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)
-    rounds, end_s = storm.place(drawer.rounds(triggers, events, prefer), duration_s - recovery_s, warm_up_s)
+    rounds, end_s = storm.place(drawer.rounds(paired, triggers, events, prefer), duration_s - recovery_s, warm_up_s)
     faults = sorted((fault for round_ in rounds for fault in round_.faults), key=lambda fault: fault.at_s)
     faults += storm.starting_at(end_s, [replace(last, for_s=None)] if last else [])
     majority_at_s = round(end_s + storm.PERMANENT_APART_S, 3)
@@ -254,6 +267,7 @@ def _other_templates(roles: Roles) -> list[FaultTemplate]:
             templates.append(template._replace(targets=ACTING, shape=FROM_STORE))
     if roles.stores >= 3:  # a smaller store would lose its data permanently
         templates += [template._replace(targets=STORE_LEADER) for template in storm.alone()]
+    templates = [template for template in templates if template.kind not in NAME_KINDS]
     return [template for template in templates if roles.allow(template.kind, template.targets)]
 
 
@@ -266,20 +280,28 @@ class _Drawer:
         self._lease_s = lease_s
         self._cut_shape = cut_shape(limits)
         self._waiters = waiters(roles, limits)
+        self._has_others = bool(_other_templates(roles))
         self._others = storm.TemplatePool(rng, _other_templates(roles), KINDS)
 
-    def rounds(self, triggers: float, events: Sequence[str], prefer: Sequence[str]) -> Iterator[Round]:
+    def rounds(
+        self, paired: NameRounds, triggers: float, events: Sequence[str], prefer: Sequence[str]
+    ) -> Iterator[Round]:
         """Rounds without end."""
         aimed = map(self._aimed, itertools.cycle(pairs.among(prefer, drawable(self._roles))))
         for number in itertools.count():
             scenarios = _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0)
             for index, scenario in enumerate(scenarios):
                 yield from itertools.islice(aimed, index % 2)
+                yield from self._paired(paired) if self._roles.has_few_kinds else ()
                 faults = [(self.fault_of(step), step.calm) for step in scenario]
                 yield from (self._round([fault], calm) for fault, calm in faults if fault)
-            for paired in (False, False, True) * 3:
+            yield from (of_names := self._paired(paired))
+            for has_second in (False, False, True) * 3 if self._has_others or not of_names else ():
                 first = self._other()
-                yield self._round([first, self._on_top_of(first, triggers, events)] if paired else [first], CALM)
+                yield self._round([first, self._on_top_of(first, triggers, events)] if has_second else [first], CALM)
+
+    def _paired(self, paired: NameRounds) -> list[Round]:
+        return [self._round(faults, CALM)] if (faults := paired.next()) else []
 
     def fault_of(self, step: _Step) -> Fault | None:
         """None if none of the step's kinds is available."""
@@ -296,6 +318,9 @@ class _Drawer:
         if pair.state == pairs.TAKEOVER and (silence := self.fault_of(_SILENCE)):
             at_s = round(self._rng.uniform(0.2, 0.8) * self._lease_s, 3)
             return self._round([silence, replace(fault, at_s=at_s)], CALM)
+        if pair.kind == name_rounds.DNS and (restart := self.fault_of(_Step(KILL + STOP, template.targets, BRIEF))):
+            own = replace(fault, id="aimed", for_s=round(OUTLASTING * self._lease_s, 3))
+            return self._round([own, replace(restart, at_s=storm.PERMANENT_APART_S, targets="@aimed")], CALM)
         return self._round([fault], CALM)
 
     def _other(self) -> Fault:

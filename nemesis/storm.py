@@ -39,6 +39,8 @@ The rules:
 13. A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) has an *aimed* round before each burst but
     the first: the leader is deposed, and the next of these pairs are aimed at the election.  The other rounds are
     drawn as without them.
+14. Faults of names have rounds of their own (`nemesis.name_rounds`): one before every third burst, from the second on;
+    before each, if there are few other kinds.  The other rounds are drawn as without them.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -48,15 +50,16 @@ from __future__ import annotations
 import itertools
 import math
 import random
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import pairs
+from onethrone.nemesis import name_rounds, pairs
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, STEP_DOWN, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
 from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, with_scaled_params
 from onethrone.nemesis.targets import REPORTER
@@ -94,6 +97,8 @@ AIMED_IN_ROUND = 3
 """Number of preferred pairs in an aimed round.  More would leave no election to aim at."""
 AIMED_LENGTHS = (0.2, 0.5, DETECTED)
 """The lengths of aimed faults, as multiples of `detect_s`.  A server may be back within the election, or after it."""
+FEW_KINDS = 3
+"""With no more other kinds than this, the user has asked for the faults of names."""
 
 
 def deposing() -> list[FaultTemplate]:
@@ -155,14 +160,16 @@ def _is_for_leaders(kind: str) -> bool:
 def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
     """The faults with the ids f1, f2 and so on.  All that change data are aimed at the same server (rule 11).
 
-    `damaged` is the id of an earlier fault that changed data, if there is one.
+    `damaged` is the id of an earlier fault that changed data, if there is one.  The partner of a fault of names still
+    refers to that fault.
     """
-    renamed = []
+    renamed, references = [], {}
     for index, fault in enumerate(faults, 1):
         damages = bool(KINDS[fault.kind].alone)
-        renamed.append(
-            replace(fault, id=f"{prefix}{index}", targets=f"@{damaged}" if damages and damaged else fault.targets)
-        )
+        targets = f"@{damaged}" if damages and damaged else references.get(fault.targets, fault.targets)
+        renamed.append(replace(fault, id=f"{prefix}{index}", targets=targets))
+        if fault.kind in NAME_KINDS:
+            references[f"@{fault.id}"] = f"@{prefix}{index}"
         damaged = damaged or (renamed[-1].id if damages else "")
     return tuple(renamed)
 
@@ -189,6 +196,7 @@ class Pace(NamedTuple):
         recovery_s: How long a recovery phase may take.  Default: a fifth of the whole, at most 30 s.
         restart_s: How long servers that start together take to elect a leader; 0 if unknown.
         speedup: The factor by which the system's timeouts were divided.
+        allowances_s: By answer, how long a wrong name may outlast its fault.
     """
 
     detect_s: float = 1.5
@@ -196,6 +204,7 @@ class Pace(NamedTuple):
     recovery_s: float | None = None
     restart_s: float = 0.0
     speedup: float = 1.0
+    allowances_s: Mapping[str, float] = {}
 
     @property
     def spare_s(self) -> float:
@@ -260,7 +269,8 @@ def draw(
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
     _check_duration(duration_s, pace)
     requested, detect_s = kinds or default_kinds(), pace.detect_s
-    usable = [name for name, kind in KINDS.items() if name in requested and kind.works_with(capabilities)]
+    allowed = [name for name, kind in KINDS.items() if name in requested and kind.works_with(capabilities)]
+    usable = [name for name in allowed if name not in NAME_KINDS]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {usable}")
 
     isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
@@ -272,8 +282,10 @@ def draw(
     rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), pace)
     if variety.triggers and variety.events:
         rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, pace, variety)
+    if allowed != usable:
+        rounds = _with_names(random.Random(f"names {seed} {servers}"), rounds, allowed, pace, duration_s)
     if variety.prefer:
-        rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, usable, detect_s, variety)
+        rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, allowed, detect_s, variety)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -477,6 +489,22 @@ def _triggered(rng: random.Random, fault: Fault, pace: Pace, probability: float,
     return replace(fault, for_s=for_s, targets=REPORTER, when=when)
 
 
+def _with_names(
+    rng: random.Random, rounds: Iterator[Round], allowed: Collection[str], pace: Pace, duration_s: float
+) -> Iterator[Round]:
+    """The rounds, and the paired ones of rule 14.  A fast run has no time to wait for lookups."""
+    is_asked = sum(kind not in NAME_KINDS for kind in allowed) <= FEW_KINDS
+    answers = name_rounds.affordable({} if is_asked else pace.allowances_s, duration_s / pace.speedup)
+    paired = NameRounds(
+        rng, name_rounds.SERVERS, lambda kind, _: kind in allowed, pace.detect_s, pace.settle_s, answers
+    )
+    turns = itertools.cycle((True,) if is_asked else (False, True, False))
+    for round_ in rounds:
+        if round_.burst and next(turns) and (faults := paired.next()):
+            yield Round(faults, GAP * pace.detect_s, alone=True)
+        yield round_
+
+
 def _with_aimed(
     rng: random.Random, rounds: Iterator[Round], usable: Collection[str], detect_s: float, variety: Variety
 ) -> Iterator[Round]:
@@ -494,15 +522,16 @@ def _with_aimed(
 def _aimed(
     rng: random.Random, chosen: Sequence[Pair], deposers: list[FaultTemplate], detect_s: float, events: Sequence[str]
 ) -> Round:
-    """A round that aims at these pairs."""
+    """A round that aims at these pairs.  A fault of names lasts until the deposed leader is back."""
     states, faults, deposed_s = {pair.state for pair in chosen}, [], pairs.ELECTED_BY * detect_s
-    if states - {pairs.LEADER, pairs.FOLLOWER}:
+    if states - {pairs.LEADER, pairs.FOLLOWER} or (deposers and any(pair.kind == name_rounds.DNS for pair in chosen)):
         deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
         faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
     for pair in chosen:
         aim = pairs.aim(rng, pair, events, detect_s, deposed_s)
         template = rng.choice(of_one_server(pair.kind))._replace(targets=aim.targets, low=0.8, high=1)
-        faults.append(replace(_timed(rng, template, aim.at_s, rng.choice(AIMED_LENGTHS) * detect_s), when=aim.when))
+        for_s = deposed_s + SETTLE_S if pair.kind == name_rounds.DNS else rng.choice(AIMED_LENGTHS) * detect_s
+        faults.append(replace(_timed(rng, template, aim.at_s, for_s), when=aim.when))
     return Round(faults, GAP * detect_s)
 
 

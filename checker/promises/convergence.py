@@ -238,8 +238,7 @@ class Convergence:
         """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         self.account.feed(op)
-        if cluster.fault_state.names.is_watching:
-            self.name_outages.update()
+        self.name_outages.update()
         if op.f != "state":
             self._note_intervention(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):

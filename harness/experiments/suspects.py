@@ -61,6 +61,8 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
 
     stories = [story_of(history.read(run), verdict, name) for name in dict.fromkeys([promise, first.promise])]
     blamed = [frozenset(parts[part].id for part in story.faults if part in parts) for story in stories if story]
+    named = {parts[fault["fault"]].id for fault in worst.faults if "asked" in fault and fault["fault"] in parts}
+    blamed = [ids | named for ids in blamed]  # a wrong name strikes through another fault, even after its own end
     guesses = [guess for ids in blamed for guess in (ids, _with_their_bursts(schedule, ids))]
     guesses.append(_with_their_bursts(schedule, frozenset().union(*blamed)))
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]

@@ -9,11 +9,13 @@ import msgspec
 
 from onethrone.checker import schema, synonyms
 from onethrone.checker.convergence_watch import longest_clock_ns
+from onethrone.checker.wrong_names import allowance_ns
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 from onethrone.nemesis.kinds.backends import POWER
+from onethrone.nemesis.kinds.dns import ANSWERS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
@@ -40,17 +42,24 @@ def draw(
     """
     run_op = msgspec.convert(run, schema.RunOp)
     kinds = [kind for kind in kinds or _possible_kinds(usual, capabilities) if kind not in cannot]
+    settle_s = storm.SETTLE_S + typical_boot_s
     return storm.draw(
         run["seed"],
         len(run_op.voters),
         duration_s,
         capabilities=capabilities,
         kinds=kinds,
-        pace=storm.Pace(detect_s, storm.SETTLE_S + typical_boot_s, recovery_phase_s(run), restart_s, run_op.speedup),
+        pace=storm.Pace(detect_s, settle_s, recovery_phase_s(run), restart_s, run_op.speedup, allowances_s(run_op)),
         variety=variety,
         tolerated_failures=run_op.quorums().tolerated_failures(),
         isolate_leader=isolate_leader,
     )
+
+
+def allowances_s(run: schema.RunOp) -> dict[str, float]:
+    """By answer, how long a wrong name may outlast its fault in this run."""
+    lookups = [msgspec.convert({"answer": answer}, schema.Lookups) for answer in ANSWERS]
+    return {each.answer: allowance_ns(each, run.lookup_times) / 1e9 for each in lookups}
 
 
 def usual_draw(profile: Profile) -> Draw:

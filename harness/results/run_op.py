@@ -69,6 +69,7 @@ def run_value(
         **({"groups": {}} if profile.features.many_leaders else {}),
         "settings": dict(profile.settings),
         "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
+        **({} if simulated else {"lookup_times": msgspec.to_builtins(profile.timing.lookups)}),
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),

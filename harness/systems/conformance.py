@@ -66,7 +66,7 @@ def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iter
         at = f"{table}{'.' * bool(table)}known_limits {number}"
         if limit.kind not in KINDS:
             yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{kind_hint(limit.kind)}")
-        elif KINDS[limit.kind].effect in ("down", "paused", "-"):
+        elif KINDS[limit.kind].effect in ("down", "paused", "-") and not KINDS[limit.kind].moves:
             yield Problem(at, "kind", f"{limit.kind} leaves nothing gray, so no limit can cover it")
         elif KINDS[limit.kind].shaped and limit.shape not in SHAPES:
             yield Problem(at, "shape", f"needs the shape of the {limit.kind}: {', '.join(SHAPES)}")

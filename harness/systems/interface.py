@@ -35,7 +35,7 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import KnownLimit, LeaseTerms
+from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
@@ -198,6 +198,15 @@ BOOT_BOUND_S = 15.0
 """Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
 
 
+UNCACHED = LookupTimes(cache_s=0, negative_cache_s=0)
+"""The lookups of glibc and of Go's package `net`.  Neither remembers an answer."""
+
+
+def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
+    """The times that hold for all of these."""
+    return LookupTimes(*map(max, zip(*map(msgspec.structs.astuple, times), strict=True)))
+
+
 def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
     """Suggest a value for `Timing.run_s`, for a system whose bounds depend on its settings.
 
@@ -227,6 +236,8 @@ class Timing:
         restart_s: From a cold start of all servers until clients can write.  If it is not 0, storms include a cold
             start that one server misses.  That server then votes with a stale disk.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
+        lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
+            grow by that.  The default suits any common runtime; use `UNCACHED` for glibc and Go.
     """
 
     detect_s: float
@@ -235,6 +246,7 @@ class Timing:
     boot_bound_s: float = BOOT_BOUND_S
     restart_s: float = 0.0
     run_s: float = RUN_S
+    lookups: LookupTimes = field(default_factory=LookupTimes)
 
     @property
     def silence_s(self) -> float:

@@ -32,6 +32,7 @@ from onethrone.harness.systems.interface import (
     ServerSpec,
     System,
     SystemSettings,
+    longest_lookups,
 )
 
 _STRENGTH = ("always", "within", "reported")
@@ -136,6 +137,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
         timing=dataclasses.replace(
             profiles[0].timing,
             boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
+            lookups=longest_lookups(profile.timing.lookups for profile in profiles),
             detection_s=min(profile.timing.silence_s for profile in profiles),
         ),
         known_limits=tuple(dict.fromkeys(limit for profile in profiles for limit in profile.known_limits)),

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.schema import LookupTimes
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.common import pyz
 from onethrone.harness.systems.interface import (
@@ -33,6 +34,7 @@ from onethrone.harness.systems.reports import (
 from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.node import bugs
+from onethrone.node.agent.addresses import LOOKUP_TTL_S
 
 ARCHIVE = "onethrone-node.pyz"
 EVENTS, JOURNAL, OUTPUT = "events.jsonl", "journal.jsonl", "server.log"
@@ -48,6 +50,8 @@ EVENT_LINES: dict[str, EventLines] = {
     "serving": (('"phase":"broadcast"',),),
 }
 """The server reports only transitions, so no event matches twice."""
+_LOOKUPS = LookupTimes(cache_s=LOOKUP_TTL_S, negative_cache_s=LOOKUP_TTL_S)
+"""The result of a lookup waits for the next dial."""
 _BUGS = tuple(bugs.names())
 _CEDE = """\
 import socket, sys
@@ -73,7 +77,7 @@ class Onethrone:
         return Profile(
             "onethrone",
             self._settings.bounds(),
-            Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s),
+            Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s, lookups=_LOOKUPS),
             words=ZAB,
             features=Features(
                 observers=True,

@@ -19,6 +19,7 @@ from typing import Any
 from onethrone.nemesis.formatting import count, join_names
 from onethrone.nemesis.kinds.backends import RESOLVER
 from onethrone.nemesis.kinds.interface import (
+    Draw,
     Effects,
     Fault,
     FaultError,
@@ -40,6 +41,7 @@ _OUTCOMES = {
     SLOW: "are slow",
     STALE: "get a stale address",
 }
+ANSWERS = tuple(_OUTCOMES)
 
 
 class Dns(OnServers):
@@ -52,7 +54,7 @@ class Dns(OnServers):
     )
     backends = (RESOLVER,)
     params = {
-        "answer": Param("what a lookup gets", choices=tuple(_OUTCOMES)),
+        "answer": Param("what a lookup gets", choices=ANSWERS),
         "names": Param("whose names, as a target; by default all, its own too", optional=True, target=True),
         "delay_s": Param("how late a slow answer is", 0.001, 600, optional=True),
         "address": Param(
@@ -64,6 +66,7 @@ class Dns(OnServers):
     effect = "names"
     others = tuple(FaultTemplate("dns", targets) for targets in ("leader", "follower", "all"))
     usual_targets = "all"
+    drawn = Draw.SERVERS | Draw.STORES | Draw.CANDIDATES
     style = "poor"
     request = {"do": "dns"}
     simulation = "WrongNames"
@@ -83,6 +86,9 @@ class Dns(OnServers):
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{self.effect: grudge}]
+
+    def size(self, params: Params) -> dict[str, float] | None:
+        return {"delay_s": params["delay_s"]} if params["answer"] == SLOW else None
 
     def history_fields(self, params: Params) -> dict[str, Any]:
         return {"lookups": {name: params[name] for name in ("answer", "delay_s") if name in params}}
@@ -109,7 +115,7 @@ class Dns(OnServers):
         return dict.fromkeys(hosts, request)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        answer = variant or rng.choice(tuple(_OUTCOMES))
+        answer = variant or rng.choice(ANSWERS)
         return {"answer": answer} | ({"delay_s": log_uniform(rng, 100, 8000) / 1000} if answer == SLOW else {})
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:

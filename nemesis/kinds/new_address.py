@@ -26,6 +26,7 @@ from onethrone.nemesis.kinds.backends import NFT, RESOLVER
 from onethrone.nemesis.kinds.interface import (
     ENDLESS_S,
     Change,
+    Draw,
     Effects,
     Fault,
     FaultTemplate,
@@ -71,6 +72,7 @@ class NewAddress(OnServers):
         FaultTemplate(name, "follower", variant=SWAP),
     )
     usual_targets = "leader"
+    drawn = Draw.SERVERS | Draw.STORES | Draw.CANDIDATES
     request = {"do": MOVE}
     moves = True
     simulation = "NewAddress"

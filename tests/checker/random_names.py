@@ -25,15 +25,20 @@ def with_names(ops: list[Value], rng: random.Random) -> list[Value]:
         fields = drawn[op["value"]["fault"]] if op["process"] == "nemesis" else {}
         value = op["value"] | fields if fields else None
         if value and value["step"] == "stop" and "evidence" in value:
-            value["evidence"] = {host: {"lookups": rng.choice((0, 2, 2))} for host in hosts}
+            value["evidence"] = {host: _met(hosts, rng) for host in hosts}
         changed.append({**op, "value": value} if value else op)
     return changed
+
+
+def _met(hosts: list[str], rng: random.Random) -> Value:
+    looked_up = {f"{host}.lab": 1 for host in rng.sample(hosts, rng.choice((0, 1, 2)))}
+    return {"lookups": len(looked_up)} | ({"looked_up": looked_up} if rng.random() < 0.7 else {})
 
 
 def _draw(first: Value, hosts: list[str], rng: random.Random) -> Value:
     """The fields that replace those of a fault's ops."""
     effects = {kind: of for effect in first.get("effects") or () for kind, of in effect.items()}
-    lookups = rng.choice(ANSWERS)
+    lookups = rng.choice(ANSWERS) | {"names": {f"{host}.lab": host for host in hosts[1:]}}
     if list(effects) == ["down"] and rng.random() < 0.5:
         late = [{"names": dict.fromkeys(hosts, effects["down"])}] * (rng.random() < 0.3)
         return {"moved": effects["down"], "lookups": {"answer": "stale"}, "effects": [effects, *late]}

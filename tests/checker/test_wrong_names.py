@@ -148,6 +148,18 @@ def test_only_its_own_name_explains_an_exit(
     assert ('n1 exited with status 14, when n1 got "no such name" for n1.lab' in verdict.summary) == explained
 
 
+@pytest.mark.parametrize(("name", "broken"), [("n1.lab", []), ("n2.lab", ["no-crash"])])
+def test_its_own_name_explains_an_exit_only_if_it_was_looked_up(name: str, broken: Any, tmp_path: Path) -> None:
+    misname(story := outage(until=4), {"n1": ALL}, 5, 10)
+    story.entries[-1][2].value["evidence"]["n1"]["looked_up"] = {name: 3}
+    story.add("n1", "info", "stopped", {"how": "exit", "code": 14}, at=8)
+    story.started("n1", at=9)
+    story.follow("n1", "n2", 2, at=11)
+    verdict = story.check(tmp_path)
+    assert verdict.broken == broken
+    assert f'n1 got "no such name" for {name} from dns f1' in verdict.summary
+
+
 @pytest.mark.parametrize(("asker", "valid"), [("n1", True), ("n2", "unknown")])
 def test_a_boot_may_wait_for_its_own_lookups(asker: str, valid: Any, tmp_path: Path) -> None:
     misname(story := outage(until=4), {asker: ["n3"]}, 5, 25, "timeout")

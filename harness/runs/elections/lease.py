@@ -14,6 +14,7 @@ from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.checker.verdict import check
+from onethrone.harness.plan.generator import allowances_s
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -75,7 +76,7 @@ class LeaseRules:
         run_op = msgspec.convert(run, RunOp)
         stores, candidates = run_op.voters, run_op.candidates
         of_stores, of_candidates = kinds_of(stores, Draw.STORES), kinds_of(candidates, Draw.CANDIDATES)
-        return lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates)
+        return lease_storm.Roles(len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op))
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """None are known before the run.  The verdict says if no fault outlasted the lease."""

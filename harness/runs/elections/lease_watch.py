@@ -17,6 +17,7 @@ that has a quorum.  The first rule that applies says how long a wait lasts, coun
     ignored then counts again, since it may have won the lease back.  So does one that says that it has (`lead`).
 6.  Nobody acts: for 4/3 of the bound of `takeover`, from when that promise's clock starts.  That is after
     a back-off as long as the last disruption, and after a candidate that was started has had time to boot.
+    After wrong names, their allowance comes on top, also in rule 1.
     If `takeover` is not claimed, as for a lock that never expires, such waits would leave no time for other faults.
     So a fault is then held for three leases, and only the last one for the whole time.
 
@@ -39,11 +40,14 @@ from collections import deque
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
+import msgspec
+
 from onethrone.checker.convergence_watch import BOUND, CONVERGED, PAST_BOUND, STABLE
 from onethrone.checker.fault_effects import Effect
 from onethrone.checker.history import Op
 from onethrone.checker.promises.convergence import bound_ns
-from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.checker.schema import LeaseTerms, Lookups, RunOp
+from onethrone.checker.wrong_names import allowance_ns
 from onethrone.harness.results.acting import OngoingLeadership
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -72,6 +76,8 @@ class _Fault(NamedTuple):
     began_s: float
     targets: frozenset[str]
     effects: frozenset[Effect]
+    allowance_s: float | None
+    """How long wrong names may outlast it; None if it has none."""
 
 
 class LeaseWatch:
@@ -91,7 +97,7 @@ class LeaseWatch:
         self._recent: list[_Fault] = []
         """The faults since the last time that none was in force."""
         self._unanswered: set[str] = set()
-        self._step_s = self._store_back_s = self._backoff_until_s = 0.0
+        self._step_s = self._store_back_s = self._backoff_until_s = self._names_right_s = 0.0
         self._silent_until_s = 0.0
         """Until when hosts have said that TCP will not retransmit."""
         self._disrupted_s: float | None = None
@@ -164,17 +170,27 @@ class LeaseWatch:
         (self._unanswered.add if outcome == "invoke" else self._unanswered.discard)(name)
         if (value["step"], outcome) == (START, "invoke"):
             effects = self._run.effects.to_tuples(self._run.effects.parse(value["effects"]))
-            fault = _Fault(at_s, frozenset(value.get("targets") or value["hosts"]), effects)
+            fault = _Fault(at_s, frozenset(value.get("targets") or value["hosts"]), effects, self._allowance_s(value))
             self._recent = [*self._faults.values(), fault]
             self._faults[name] = fault
             if self._disrupted_s is None and self._disrupts(fault):
                 self._disrupted_s = at_s
         elif (value["step"], outcome) in ((START, "fail"), (STOP, "ok")):
-            self._faults.pop(name, None)
+            ended = self._faults.pop(name, None)
             silences_ms = [ms for own in value.get("evidence", {}).values() for ms in own.get("silent_ms", {}).values()]
             silent_s = min(BACKOFF_MAX_S, max(silences_ms, default=0) / 1000)
             self._silent_until_s = max(self._silent_until_s, at_s + silent_s)
             self._back_off(at_s)
+            if ended is not None and ended.allowance_s is not None:
+                self._names_right_s = max(self._names_right_s, at_s + ended.allowance_s)
+                backoff_s = min(BACKOFF_MAX_S, at_s - ended.began_s)
+                self._backoff_until_s = max(self._backoff_until_s, self._names_right_s + backoff_s)
+
+    def _allowance_s(self, start: dict[str, Any]) -> float | None:
+        times = self._run.lookup_times
+        if "lookups" not in start:
+            return times.cache_s if start.get("moved") else None
+        return allowance_ns(msgspec.convert(start["lookups"], Lookups), times) / 1e9
 
     def _disrupts(self, fault: _Fault) -> bool:
         return any(effect[0] == "drops" or effect[-1] in self._run.voters for effect in fault.effects)
@@ -190,7 +206,7 @@ class LeaseWatch:
         if stores and not self._serves(stores):
             self._store_back_s = now_s
             self._back_off(now_s)
-            return _after(now_s - self._step_s, self._store_bound_s, BOUND)
+            return _after(now_s - max(self._step_s, self._names_right_s), self._store_bound_s, BOUND)
         if not any(map(self._disrupts, self._faults.values())):
             self._disrupted_s = None
         return CONVERGED if self._has_taken_turns() else self._await_candidates(stores, effects, now_s)

@@ -21,6 +21,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.name_rounds import DNS
 from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.storm import Variety, drawable
@@ -72,8 +73,10 @@ class ServerRules:
         yield from _partial_cuts(schedule)
 
     def describe_untried(self, drawn: Schedule) -> str:
-        """No fault is part of every storm."""
-        return ""
+        """No fault is part of every storm.  But a wrong name needs a fault beside it."""
+        if {fault.kind for fault in drawn.faults} != {DNS}:
+            return ""
+        return f"{DNS} alone shows little, since open connections go on; add kill or partition to --kinds"
 
     def start_s(self, planned_s: float) -> float:
         return planned_s

@@ -25,6 +25,7 @@ from onethrone.harness.systems.etcd.log import LOG, EtcdLog
 from onethrone.harness.systems.etcd.log_format import EtcdFormat
 from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
 from onethrone.harness.systems.interface import (
+    UNCACHED,
     ClientSpec,
     Command,
     Ensemble,
@@ -110,6 +111,7 @@ class Etcd:
                 detect_s=2 * election_s,
                 detection_s=election_s,
                 boot_bound_s=BOOT_BOUND_S,
+                lookups=UNCACHED,
                 run_s=run_length_s(claims, 2 * election_s),
             ),
             words=RAFT,

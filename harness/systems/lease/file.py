@@ -27,6 +27,7 @@ from msgspec import Meta
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.schema import LookupTimes
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
@@ -106,6 +107,8 @@ class LeaseFile(msgspec.Struct, frozen=True):
     """TCP ports on which the candidates reach each other."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
     """Maximum seconds from the start of the candidates to the first act."""
+    lookups: LookupTimes = LookupTimes()
+    """How long the candidates wait for a silent resolver, and remember answers."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     programs: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -35,6 +35,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
+    UNCACHED,
     ClientSpec,
     Command,
     Ensemble,
@@ -124,6 +125,7 @@ class Nats:
                 detect_s=ELECTION_S,
                 detection_s=ELECTION_MIN_S,
                 boot_bound_s=BOOT_BOUND_S + settings.reconnect_s,
+                lookups=UNCACHED,
                 run_s=run_length_s(claims, ELECTION_S),
             ),
             words=RAFT,

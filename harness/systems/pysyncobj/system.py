@@ -134,6 +134,7 @@ class PySyncObj:
                 detect_s=timeout_s,
                 detection_s=settings.raft_min_timeout_s,
                 restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
+                lookups=self._lookups(),
                 run_s=run_length_s(claims, timeout_s),
             ),
             words=RAFT,
@@ -160,6 +161,12 @@ class PySyncObj:
     def releases(self) -> tuple[str, ...]:
         """Implements `Versioned`."""
         return pypi.list_releases(release.PROJECT)
+
+    def _lookups(self) -> LookupTimes:
+        """The library has caches of its own, on top of glibc."""
+        options = DNS_CACHES | self._settings.options
+        cache_s, negative_s = (options[name] if type(options[name]) in (int, float) else 0 for name in DNS_CACHES)
+        return LookupTimes(cache_s=cache_s, negative_cache_s=min(cache_s, negative_s))
 
     def _identity(self, host: str) -> str:
         """The library's id of a node is its name or address, with the port."""

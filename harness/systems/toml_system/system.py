@@ -164,7 +164,7 @@ class TomlSystem:
         return Profile(
             file.name,
             claims.claims_of(file),
-            Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s),
+            Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s, lookups=file.lookups),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
             settings=settings,

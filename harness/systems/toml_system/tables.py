@@ -25,7 +25,7 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
@@ -213,6 +213,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
+    lookups: LookupTimes = LookupTimes()
+    """How long a server waits for a silent resolver, and remembers answers."""
     standing_leader: bool = True
     skew_clock: bool = False
     """False if the system elects a leader only for one job, such as a failover."""

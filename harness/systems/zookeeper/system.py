@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.schema import LookupTimes
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
@@ -106,6 +107,7 @@ class ZooKeeper:
                 detect_s=self._settings.detect_s,
                 detection_s=self._settings.detection_s,
                 boot_bound_s=BOOT_BOUND_S,
+                lookups=LookupTimes(),  # the defaults are those of the JVM
                 run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
             ),
             words=ZAB,

@@ -109,7 +109,7 @@ def without_idle_links(ops: list[Value]) -> list[Value]:
             for place in places if op["time"] - ops[places[0]]["time"] < 100 * 10**9 else ():
                 step = ops[place]["value"]
                 if wrong_names_of(step):
-                    ops[place] = without_unasked(ops[place], value.get("evidence") or {})
+                    ops[place] = without_unasked(ops[place], value.get("evidence") or {}, [ops[m] for m in places])
                 elif is_idle:
                     effects = [{kind: of for kind, of in one.items() if kind not in counted} for one in step["effects"]]
                     ops[place] = {**ops[place], "idle": True, "value": {**step, "effects": effects}}
@@ -122,9 +122,12 @@ def wrong_names_of(value: Value) -> set[tuple[str, str]]:
     return {(a, b) for effect in effects for a, hosts in effect.get("names", {}).items() for b in hosts}
 
 
-def without_unasked(op: Value, evidence: Value) -> Value:
+def without_unasked(op: Value, evidence: Value, steps: list[Value]) -> Value:
     """The same op, in which names are wrong only for the hosts that may have looked something up."""
     asked = [(a, b) for a, b in sorted(wrong_names_of(op["value"])) if evidence.get(a, {}).get("lookups") != 0]
+    owners = {name: host for step in steps for name, host in step["value"].get("lookups", {}).get("names", {}).items()}
+    seen = {a: {owners.get(name, a) for name in own.get("looked_up") or ()} or {a} for a, own in evidence.items()}
+    asked = [(a, b) for a, b in asked if a != b or a in seen.get(a, {a})]
     effects = [{kind: of for kind, of in one.items() if kind != "names"} for one in op["value"]["effects"]]
     value = op["value"] | {"effects": [*effects, *({"names": {a: [b]}} for a, b in asked)]}
     return op | {"value": value} | ({} if effects_of(value) else {"idle": True})
