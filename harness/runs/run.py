@@ -860,7 +860,7 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     """
     ports = () if isinstance(system, AttachedSystem) else system.profile().ports  # attached servers still hold theirs
     remotes = {host: cluster.remotes[host] for host in cluster.servers}
-    reachable = reachability.recheck(remotes, cluster.addresses, ports, cluster.privilege)
+    reachable = reachability.recheck(remotes, cluster.current_addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}
     for problem in reachable.problems:
         by_host.setdefault(problem.host, []).append(problem.what)
