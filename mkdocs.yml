@@ -43,6 +43,7 @@ nav:
   - Tutorials: [writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
   - How-to guides:
       - running.md
+      - compose.md
       - hosts.md
       - ci.md
       - campaigns.md

@@ -27,8 +27,10 @@ from onethrone.harness.systems.etcd import attach as etcd
 from onethrone.harness.systems.log_parsing import go_duration_s
 from onethrone.harness.systems.nats import release as nats_release
 from onethrone.harness.systems.nats.log import META
+from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.systems.zookeeper import attach as zookeeper
+from onethrone.harness.workloads.interface import Connect
 
 Servers = Mapping[str, RunningServer]
 """By the names of their services."""
@@ -84,7 +86,9 @@ def _etcd(servers: Servers) -> AssumedTable:
     read = 'POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{"key":"AA=="}'
     is_open = all(queries.json_body(servers[name].query(port, read)) for name, port in ports.items())
     refused = "its JSON gateway is off, or needs a password"
-    return msgspec.structs.replace(assumed, client_ports=ports, no_clients="" if is_open else refused)
+    return msgspec.structs.replace(
+        assumed, client_ports=ports, status_ports=ports, no_clients="" if is_open else refused
+    )
 
 
 def _zookeeper(servers: Servers) -> AssumedTable:
@@ -101,6 +105,7 @@ def _zookeeper(servers: Servers) -> AssumedTable:
         | ({"config": "forceSync=no"} if unsynced else {}),
         ports=tuple(sorted(configured.peer_ports)),
         client_ports=dict(configured.client_ports),
+        status_ports={name: configured.client_ports[name] for name in configured.states},
         no_clients="" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS",
     )
 
@@ -116,14 +121,25 @@ def _nats(servers: Servers) -> AssumedTable:
     is_usual = all(nats_release.at_least(version, 2, 10) for version in versions) and not any(
         re.search(r"ping_|include", _nats_config(server), re.IGNORECASE) for server in servers.values()
     )
+    monitors = {name: re.search(r"Starting http monitor on \S*:(\d{1,5})", _log(one)) for name, one in servers.items()}
     greetings = [servers[name].query(port, "?\r\n") for name, port in ports["client"].items()]
     is_open = all(text.startswith("INFO ") and '_required":true' not in text for text in greetings)
     return AssumedTable(
         settings={"streams": 1, "replicas": min(5, len(servers)), **({} if is_usual else {"ping_max": 1000})},
         ports=tuple(sorted(set(ports["route"].values()))),
         client_ports=ports["client"],
+        status_ports={name: int(match[1]) for name, match in monitors.items() if match},
         no_clients=_LOCKED if not is_open else "a stream has at most 5 replicas" * (len(servers) > 5),
     )
+
+
+def _nats_status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
+    """The built-in system asks through an account that your servers lack.  Their monitoring needs none."""
+    jsz = queries.json_body(queries.request(connect(port), queries.http_get("/jsz"), deadline_s))
+    varz = queries.json_body(queries.request(connect(port), queries.http_get("/varz"), deadline_s))
+    leader = jsz["meta_cluster"].get("leader")
+    role: Role = "LOOKING" if not leader else "LEADING" if leader == varz["server_name"] else "FOLLOWING"
+    return [StateReport(HostTime(), role, leader, group=META)]
 
 
 def _nats_config(server: RunningServer) -> str:
@@ -163,6 +179,10 @@ INSPECTORS: dict[str, Callable[[Servers], AssumedTable]] = {
     "mongodb": _mongodb,
 }
 """The systems whose bounds can be known."""
+STATUS = {"nats": _nats_status}
+"""By system, what replaces its `ServerSpec.status`.  Each first takes a port."""
+STEP_DOWN_OPENLY = ("etcd",)
+"""The systems whose `ServerSpec.step_down` works wherever their clients do."""
 
 
 def _log(server: RunningServer) -> str:

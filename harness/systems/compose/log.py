@@ -6,7 +6,8 @@ logs its own names when it starts.  So the members' parsers learn together which
 The rules:
 
 1.  A line is dated by when it appeared, because a container may have any time zone.
-2.  Each process gets a new reader.  Starts and stops come from the host, not from the log.
+2.  Starts and stops come from the host, not from the log.  Each process gets a new reader.  So does a shutdown, of
+    which a reader would skip the rest: a leader may step down long before it exits.
 3.  A leader whose name is unknown is left out.  The server then follows somebody, which accuses nobody.
 4.  Of a system with many groups, one is judged.
 """
@@ -22,7 +23,14 @@ from typing import Any
 from onethrone.harness.systems import log_formats
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.reports import HostTime, ReportedError, ServerReport, StateReport, UnreadableLine
+from onethrone.harness.systems.reports import (
+    HostTime,
+    ProcessStopped,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
 from onethrone.harness.systems.toml_system.log import WHEN_READ, PatternLogParser
 from onethrone.harness.systems.toml_system.names import ServerNames
 
@@ -30,9 +38,9 @@ from onethrone.harness.systems.toml_system.names import ServerNames
 class MemberNames(ServerNames):
     """The names of the members.  A service's own names come first, as in `db2`, `db2:7000` or `rabbit@db2`."""
 
-    def __init__(self, names: ServerNames, services: Mapping[str, Service]) -> None:
-        """`names` are those that any system file gives its servers.  `services` are by host."""
-        vars(self).update(vars(names))
+    def __init__(self, services: Mapping[str, Service], *arguments: Any) -> None:
+        """`services` are by host.  The other arguments are those of `ServerNames`."""
+        super().__init__(*arguments)
         every = [name for one in services.values() for name in {one.name, *one.aliases}]
         self._own = {
             host: {name for name in (one.name, *one.aliases) if every.count(name) == 1}
@@ -89,6 +97,8 @@ class MemberLogParser(PatternLogParser):
                     self.names.learn(self._host, name)
             elif isinstance(report, StateReport) and report.group == self._group and report.granted is None:
                 yield from self._report(self.names.translated(report, self._host))
+            elif isinstance(report, ProcessStopped):
+                self._reader = self._new_reader()
             elif isinstance(report, ReportedError):
                 yield replace(report, at=WHEN_READ)
             elif isinstance(report, UnreadableLine):

@@ -19,7 +19,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
@@ -32,7 +32,7 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.harness.systems import attached, notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
-from onethrone.harness.systems.compose import guess
+from onethrone.harness.systems.compose import guess, known
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
 from onethrone.harness.systems.containers import Container
@@ -101,9 +101,9 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
     if 0 < len(file.members) < guess.MEMBERS_MIN:
         yield Problem("", "members", f"needs at least {guess.MEMBERS_MIN} services, or no failure can be tolerated")
-    known = [each.name for each in formats()] if file.system else []
-    if file.system and file.system not in known:
-        yield Problem("", "system", f"needs one of {', '.join(known)}, not {file.system!r}")
+    names = [each.name for each in formats()] if file.system else []
+    if file.system and file.system not in names:
+        yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
 
 
 def members_of(file: SystemFile, project: Project) -> list[str]:
@@ -126,11 +126,12 @@ def needs_first_boot(file: SystemFile) -> bool:
     return file.assumed is None and bool(file.system or not file.sources("leads"))
 
 
+@cache
 def formats() -> list[LogFormat]:
     """The formats that can be recognized: those of `import`, and the logs of the catalog's other systems."""
-    known = list(registry.log_formats())
-    others = [name for name in registry.names() if registry.in_catalog(name) and all(name != one.name for one in known)]
-    return [*known, *map(registry.log_format, others)]
+    by_name = {each.name: each for each in registry.log_formats()}
+    others = [name for name in registry.names() if registry.in_catalog(name) and name not in by_name]
+    return [*by_name.values(), *map(registry.log_format, others)]
 
 
 def _with_catalog(document: Document, file: SystemFile) -> Document:
@@ -159,6 +160,8 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
 class ComposeSystem(TomlSystem):
     """The services of a Compose file.  `given` are the keys that the system file has."""
 
+    names: MemberNames
+
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
         """Raises UsageError unless there is one host for each member."""
         members = members_of(file, project)
@@ -170,10 +173,10 @@ class ComposeSystem(TomlSystem):
                     "Leave out ", Option("hosts"), ", or give ", Option("hosts", f"lab:{len(members)}"), "."
                 ),
             )
-        super().__init__(file, ensemble)
         self._project, self._given, self._member_names = project, given, members
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
-        self.names: MemberNames = MemberNames(self.names, self._members)
+        self._create_names = partial(MemberNames, self._members)
+        super().__init__(file, ensemble)
         self._assumed = file.assumed or AssumedTable()
         self._format = registry.log_format(file.system) if file.system else None
         self._ensemble = Ensemble(ensemble.nodes)
@@ -266,6 +269,8 @@ class ComposeSystem(TomlSystem):
         file = self._file
         if "detect_s" in self._given:
             timing = replace(timing, detect_s=file.detect_s, detection_s=None)
+        if "lookups" in self._given:
+            timing = replace(timing, lookups=file.lookups)
         boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)
         return replace(timing, boot_bound_s=boot_s)
 
@@ -298,22 +303,20 @@ class ComposeSystem(TomlSystem):
         if (built_in := self._built_in(host)) is None:
             return server
         base, assumed = built_in.server(host), self._assumed
-        prepare = () if assumed.no_clients or file.clients else base.prepare
-        unsupported = {kind: why for kind, why in own.unsupported_faults.items() if kind != "clock"}
+        if not (assumed.no_clients or file.clients):
+            server = _with_commands_of(base, server, steps_down=file.system in known.STEP_DOWN_OPENLY)
+        port = assumed.status_ports.get(one.name)
+        status = port and (partial(known.STATUS[file.system], port) if file.system in known.STATUS else base.status)
+        skews = file.skew_clock or "skew_clock" not in self._given
         return replace(
             server,
             command=replace(own.command, clock=base.command.clock, clock_backend=base.command.clock_backend),
-            files={
-                **own.files,
-                **{path: text for path, text in base.files.items() if prepare and path.endswith(".py")},
-            },
-            prepare=prepare,
             client_port=assumed.client_ports.get(one.name, 0),
-            status=partial(self._status, host, base.status)
-            if base.status and one.name in assumed.client_ports
-            else None,
+            status=partial(self._status, host, status) if status else None,
             events={**{name: lines for name, lines in base.events.items() if name in assumed.events}, **own.events},
-            unsupported_faults=own.unsupported_faults if "skew_clock" in self._given else unsupported,
+            unsupported_faults={
+                kind: why for kind, why in own.unsupported_faults.items() if kind != "clock" or not skews
+            },
         )
 
     def _status(
@@ -330,3 +333,10 @@ class ComposeSystem(TomlSystem):
 
     def _container(self, host: str) -> Container:
         return self._members[host].container
+
+
+def _with_commands_of(base: ServerSpec, server: ServerSpec, *, steps_down: bool) -> ServerSpec:
+    """The server with the built-in system's commands that act as a client.  They run on the host, from its scripts."""
+    scripts = {path: content for path, content in base.files.items() if path.endswith(".py")}
+    step_down = server.step_down or (base.step_down if steps_down else ())
+    return replace(server, files={**server.files, **scripts}, prepare=base.prepare, step_down=step_down)

@@ -62,10 +62,14 @@ _TRANSFER = """\
 import http.client, json, sys
 server = http.client.HTTPConnection(sys.argv[1], timeout=30)
 try:
-    server.request("POST", "/v3/maintenance/transfer-leadership", json.dumps({"targetID": sys.argv[2]}))
+    server.request("POST", "/v3/cluster/member/list", "{}")
+    cluster = json.load(server.getresponse())
+    ids = [member["ID"] for member in sorted(cluster["members"], key=lambda member: member.get("name", ""))]
+    successor = ids[(ids.index(cluster["header"]["member_id"]) + 1) % len(ids)]
+    server.request("POST", "/v3/maintenance/transfer-leadership", json.dumps({"targetID": successor}))
     answer = server.getresponse()
     text = answer.read().decode()
-except (OSError, http.client.HTTPException) as error:
+except (OSError, http.client.HTTPException, LookupError, ValueError) as error:
     sys.exit("its client port does not answer: %s" % error)
 if answer.status != 200 and "not leader" not in text:
     sys.exit("etcd refused to transfer the leadership: %s" % text)
@@ -175,10 +179,8 @@ class Etcd:
         return "\n".join(lines).encode()
 
     def _step_down(self, host: str) -> list[str]:
-        """etcd needs a successor, so we name the next server.  A leader that cannot reach it keeps the lead."""
-        hosts = list(self._nodes)
-        successor = self._identity(hosts[(hosts.index(host) + 1) % len(hosts)])
-        return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host]), str(int(successor, 16))]
+        """etcd needs a successor, so we name the next member by name.  A leader that cannot reach it keeps the lead."""
+        return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host])]
 
     def _command(self, host: str) -> Command:
         directory = self._nodes[host].directory

@@ -134,6 +134,7 @@ class TomlSystem:
     """The system that a file describes.  With `attached`, its servers are already running."""
 
     Settings: Any = None
+    _create_names: Callable[..., ServerNames] = ServerNames
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
@@ -144,7 +145,7 @@ class TomlSystem:
             host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
             for host in self._nodes
         }
-        self.names = ServerNames(self._nodes, configured, ensemble.found_names, ensemble.owners)
+        self.names = self._create_names(self._nodes, configured, ensemble.found_names, ensemble.owners)
 
     @property
     def polls(self) -> bool:

@@ -187,7 +187,8 @@ class AssumedTable(msgspec.Struct, frozen=True):
     ports: tuple[Port, ...] = ()
     """The ports on which the members reach each other."""
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
-    """By member, the port for clients."""
+    status_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    """By member, the port for clients, and the one at which it shows its state."""
     group: str = ""
     """In a system with many leaders, the group that is judged."""
     events: Texts = ()

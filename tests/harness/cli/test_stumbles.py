@@ -9,14 +9,10 @@ import pytest
 from tests.support.outputs import command
 
 
-@pytest.mark.parametrize(
-    "system", ["docker-compose.yml", "./compose.yml", "/srv/compose.yml", "redis:7", "quay.io/coreos/etcd:v3.5"]
-)
-def test_a_compose_file_or_an_image_is_named_and_leads_to_the_limits(
-    system: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+@pytest.mark.parametrize("system", ["redis:7", "quay.io/coreos/etcd:v3.5"])
+def test_an_image_is_named_and_leads_to_its_guide(system: str, capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = command(capsys, "run", "--system", system, "--hosts", "lab:3", "--dry-run")
-    assert (code, repr(system) in err, "docs/limits.md" in err) == (254, True, True), err
+    assert (code, repr(system) in err, "docs/compose.md" in err) == (254, True, True), err
 
 
 @pytest.mark.parametrize("kind", ["dns", "add-member", "new-ip", "swipe"])
