@@ -22,7 +22,7 @@ import os
 import platform
 import shlex
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -48,7 +48,7 @@ from onethrone.harness.systems.compose import document, guess
 from onethrone.harness.systems.compose import system as compose
 from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
-from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
+from onethrone.harness.systems.compose.recognition import ServiceLog
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
@@ -58,12 +58,10 @@ from onethrone.harness.systems.toml_system.tables import SystemFile
 ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
 QUIET_S = 30.0
-"""Seconds without a new line after which we stop waiting for a service that has shown no role."""
-UNKNOWN_S = 60.0
-"""Maximum seconds to wait for the first line of a known system."""
+"""Seconds without a new line of any service after which we stop waiting."""
 LATE_S = 20.0
-"""Maximum seconds to wait for a service that may be a late member, once there is a leader."""
-PERIOD_S = 0.3
+"""Maximum seconds to wait for the services that have shown no role, once there is a leader."""
+PERIOD_S = 0.5
 """Seconds between two reads of the logs."""
 READ_BYTES_MAX = 1 << 20
 """Maximum number of bytes in one read."""
@@ -144,7 +142,7 @@ def _boot(file: SystemFile, path: Path, project: Project, progress: Progress) ->
         _deployed(plan, Progress(quiet=True)) as lab,
     ):
         logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
-        _watch(lab, logs, lambda: document.chosen_tier(file, logs), project, are_named=bool(file.members))
+        _watch(lab, logs, file)
         failed = [name for name in logs if lab.has_failed(name)]
         tier = document.checked_tier(file, path, logs, failed)
         names = [log.name for log in (*tier.voters, *tier.observers)]
@@ -214,35 +212,21 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
 
 
-def _watch(
-    lab: _Lab, logs: Mapping[str, ServiceLog], tier_now: Callable[[], Tier | None], project: Project, *, are_named: bool
-) -> None:
-    """Read the logs until the tier has elected and no other service may still join it, or until it is hopeless."""
+def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile) -> None:
+    """Read the logs until a cluster has elected and the other services have had their time, or until it is hopeless."""
     began = last_line = time.monotonic()
     settled: float | None = None
     while True:
-        gone = set(filter(lab.is_gone, logs))
+        running = [log for log in logs.values() if not lab.is_gone(log.name)]
         for log, lines in zip(logs.values(), signals.thread_map(lab.new_lines, logs), strict=True):
             last_line = time.monotonic() if lines else last_line
             for line in lines:
                 log.feed(line)
-        now, tier = time.monotonic(), tier_now()
-        is_known = any(log.format for log in logs.values())
-        if gone == logs.keys() or now - began > (ELECTION_S if is_known else UNKNOWN_S) or now - last_line > QUIET_S:
+        now, tier = time.monotonic(), document.chosen_tier(file, logs)
+        if not running or now - began > ELECTION_S or now - last_line > QUIET_S:
             return
         if tier and tier.is_settled:
             settled = settled or now
-            if are_named or now - settled > LATE_S or not _may_join(tier, logs, project) - gone:
+            if now - settled > LATE_S or all(log.role for log in running):
                 return
         time.sleep(PERIOD_S)
-
-
-def _may_join(tier: Tier, logs: Mapping[str, ServiceLog], project: Project) -> set[str]:
-    """The services without a role that look like members, or that have begun to log like a known system."""
-    images = {project.services[name].container.image for name in tier.members}
-    likely = guess.members(project.services.values())
-    return {
-        name
-        for name, log in logs.items()
-        if log.role is None and (name in likely or log.format or project.services[name].container.image in images)
-    }

@@ -123,7 +123,7 @@ class Tier:
     def is_settled(self) -> bool:
         """Whether it has elected, as far as it ever does without a fault."""
         has_elected = len(self.leaders) == 1 and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
-        return has_elected or not self.format.standing_leader
+        return has_elected if self.format.standing_leader else all(log.role for log in self.voters)
 
     def __str__(self) -> str:
         return f"{self.format.title} on {join_names(self.members)}"

@@ -1,0 +1,221 @@
+"""The one command gives a true verdict on a Compose file, in both directions.  The images have made-up names."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import shutil
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone import Cluster
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.systems import conda
+from onethrone.harness.systems.program_cache import Platform
+from tests.support import images
+from tests.support.images import Image, Registry
+from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+
+EXAMPLES = ROOT / "examples/compose"
+RESULTS = Path("results")
+KILL_ALL = '[[fault]]\nkind = "kill"\ntargets = "all"\nat = "2s"\nfor = "1s"\n'
+LOSE_LEADERS = """
+[[fault]]
+kind = "kill"
+targets = "leader"
+until = "converged"
+[[fault]]
+kind = "partition"
+targets = "leader"
+until = "converged"
+"""
+
+
+@pytest.fixture(scope="module")
+def served() -> Iterator[Registry]:
+    with images.registry() as registry:
+        yield registry
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def example(system: str, served: Registry, *, in_memory: str = "") -> None:
+    """Write the example as compose.yaml.  A variable of its own keeps an earlier test's first boot from counting."""
+    text = (EXAMPLES / system / "compose.yaml").read_text()
+    text = text.replace("x-settings: &settings\n", f"x-settings: &settings\n  FOLDER: {Path.cwd()}{os.getpid()}\n")
+    if in_memory:
+        text = text.replace("  ports:", f"  tmpfs: [{in_memory}]\n  ports:").replace("    volumes:", "    x-volumes:")
+    Path("compose.yaml").write_text(text)
+    Path(".env").write_text(f"{system.upper()}_IMAGE={served.push(getattr(images, system)(), f'team/db{len(system)}')}")
+
+
+def write(services: dict[str, Any]) -> None:
+    Path("compose.yaml").write_text(json.dumps({"services": services}))
+
+
+def run(schedule: str, system: str = "compose.yaml") -> Any:
+    Path("schedule.toml").write_text(schedule)
+    return onethrone("run", "--system", system, "--schedule", "schedule.toml", timeout_s=900)
+
+
+def run_op() -> dict[str, Any]:
+    return dict(next(iter(read(latest_run(RESULTS)))).value)
+
+
+def members() -> list[str]:
+    return [server["system"] for server in run_op()["ensemble"].values()]
+
+
+def acknowledged() -> int:
+    return sum(op.f == "create" and op.type == "ok" for op in read(latest_run(RESULTS)))
+
+
+@pytest.mark.containers
+def test_etcd_is_recognized_and_valid(served: Registry) -> None:
+    example("etcd", served)
+    result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\nkind = "step-down"\ntargets = "leader"\n')
+    assert_valid_unless_starved(result, RESULTS)
+    assert "the members are etcd1 on n1, etcd2 on n2 and etcd3 on n3" in result.stderr
+    assert "kill of n2" in result.stderr
+    assert run_op()["bounds"]["convergence_s"] == 9.0, "from ETCD_ELECTION_TIMEOUT"
+    assert acknowledged() > 0
+    assert "etcd2 on n2" in (latest_run(RESULTS) / "report.html").read_text()
+
+
+@pytest.mark.compose
+def test_zookeeper_is_recognized_and_valid(served: Registry) -> None:
+    example("zookeeper", served)
+    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert (members(), run_op()["bounds"]["convergence_s"]) == (["zoo1", "zoo2", "zoo3"], 20.0)
+    assert acknowledged() > 0
+
+
+@pytest.mark.compose
+@pytest.mark.parametrize(("system", "folders"), [("etcd", "/data"), ("zookeeper", "/data, /datalog")])
+def test_data_in_memory_is_invalid(served: Registry, system: str, folders: str) -> None:
+    example(system, served, in_memory=folders)
+    result = run(KILL_ALL)
+    assert result.returncode == 1, result.stdout + result.stderr
+    assert "durability" in check(latest_run(RESULTS)).broken
+
+
+@pytest.mark.compose
+def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> None:
+    """Each server has a client port of its own, and no name gives a hint."""
+    image, names = served.push(images.zookeeper(), "thing"), ("ash", "birch", "cedar", "alder")
+    roles = ("participant",) * 3 + ("observer",)
+    servers = " ".join(f"server.{n + 7}={name}:2888:3888:{roles[n]};{2181 + n}" for n, name in enumerate(names))
+    extra = {"ZOO_SERVERS": servers, "ZOO_TICK_TIME": 700}
+    write({name: {"image": image, "environment": extra | {"ZOO_MY_ID": n + 7}} for n, name in enumerate(names)})
+    document = json.loads(Path("compose.yaml").read_text())
+    write(document["services"] | nats(served))
+    result = run(LOSE_LEADERS)
+    assert_valid_unless_starved(result, RESULTS)
+    assert members() == ["ash", "birch", "cedar"]
+    assert "alder only observes" in result.stderr
+    assert 'members = ["bus1", "bus2", "bus3"]' in result.stderr
+    assert sum(op.f == "read-all" and op.type == "ok" for op in read(latest_run(RESULTS))) >= 3
+
+
+def nats(served: Registry) -> dict[str, Any]:
+    program = shutil.which("nats-server") or "/usr/sbin/nats-server"
+    image = served.push(images.with_programs("bus", program).derive("bus", Entrypoint=[program]))
+    routes = ",".join(f"nats://bus{n}:6222" for n in (1, 2, 3))
+    flags = f"-js -sd /data -m 8222 --cluster_name c --cluster nats://0.0.0.0:6222 --routes {routes}"
+    return {f"bus{n}": {"image": image, "command": f"--name s{n} {flags}"} for n in (1, 2, 3)}
+
+
+@pytest.mark.compose
+def test_nats_is_recognized_and_valid(served: Registry) -> None:
+    write(nats(served))
+    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert "unique-leader" in run_op()["unjudged"], "its default log has no terms"
+    assert acknowledged() > 0
+
+
+def from_conda(package: str, version: str, program: str) -> Image:
+    """An image with one program of a package, and the libraries that it loads."""
+    with conda.fetched(package, version, Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])) as tree:
+        path = tree.path / "bin" / program
+        return images.with_programs(program, path).derive(program, Entrypoint=[str(path)])
+
+
+@pytest.mark.compose
+@pytest.mark.pypi
+def test_consul_gets_the_poll_and_the_clients_of_the_catalog(served: Registry) -> None:
+    image = served.push(from_conda("consul", "1.7.3", "consul"), "mesh")
+    agent = ["agent", "-data-dir=/data", "-client=0.0.0.0", "-hcl=disable_update_check=true", "-retry-join=mesh1"]
+    server = [*agent, "-retry-interval=1s", "-server", "-bootstrap-expect=3", "-hcl=performance{raft_multiplier=2}"]
+    write({f"mesh{n}": {"image": image, "command": server if n < 4 else agent} for n in (1, 2, 3, 4)})
+    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert members() == ["mesh1", "mesh2", "mesh3"]
+    assert 30 <= run_op()["bounds"]["convergence_s"] < 31
+    assert acknowledged() > 0
+
+
+@pytest.mark.compose
+@pytest.mark.pypi
+def test_mongodb_is_initiated_by_the_system_file(served: Registry) -> None:
+    image = served.push(from_conda("mongodb", "8.0.23", "mongod").derive("docs", {"/db/": ""}), "docs")
+    write({f"doc{n}": {"image": image, "command": "--replSet rs --dbpath /db --bind_ip_all"} for n in (1, 2, 3)})
+    shutil.copy(ROOT / "harness/systems/catalog/mongodb_client.py", "initiate.py")
+    Path("docs.toml").write_text("""
+compose = "compose.yaml"
+members = ["doc1", "doc2", "doc3"]
+init = "python3 initiate.py initiate 3 doc1:27017 doc2:27017 doc3:27017"
+files."initiate.py" = { from = "initiate.py" }
+programs.pymongo = { pypi = "pymongo", version = "4.10.1" }
+""")
+    assert_valid_unless_starved(run(LOSE_LEADERS, "docs.toml"), RESULTS)
+    assert 24 <= run_op()["bounds"]["convergence_s"] < 27
+    assert acknowledged() > 0
+
+
+@pytest.mark.compose
+def test_an_unknown_system_leads_to_a_file_to_fill_in(served: Registry) -> None:
+    script = 'while sleep 1; do echo "boss is $$BOSS since round 1"; done'
+    service = {"image": served.push(images.busybox()), "command": ["sh", "-c", script], "environment": {"BOSS": "b"}}
+    write(dict.fromkeys("abc", service))
+    result = run(KILL_ALL)
+    assert (result.returncode, "system init --from compose.yaml" in result.stderr) == (254, True), result.stderr
+    assert "a logs: boss is b since round 1" in result.stderr
+
+    assert onethrone("system", "init", "toy.toml", "--from", "compose.yaml").returncode == 0
+    with Path("toy.toml").open("a") as file:
+        file.write("""
+[poll]
+command = 'echo "$(hostname) serves $BOSS"'
+leads = '^b serves b'
+follows = '^[ac] serves (?P<leader>b)'
+""")
+    result = run('[[fault]]\nkind = "pause"\ntargets = "a"\n', "toy.toml")
+    assert "n2 leads" in result.stderr, result.stderr
+    assert "writes are not tested" in result.stderr
+    assert "booting the services" not in result.stderr
+
+
+@pytest.mark.compose
+def test_the_other_commands_take_it(served: Registry) -> None:
+    example("etcd", served)
+    first = onethrone("system", "check", "compose.yaml", "--hosts", "lab:3", timeout_s=600)
+    assert (first.returncode in (0, 2), "booting the services" in first.stderr) == (True, True), first.stderr
+    for arguments in ("failover --rounds 1 --faults kill", "campaign --for 150s --time-limit 30 --jobs 1"):
+        result = onethrone(*arguments.split(), "--system", "compose.yaml", timeout_s=900)
+        assert result.returncode in (0, 2), result.stdout + result.stderr
+        assert "booting the services" not in result.stderr
+        copy = next(latest_run(RESULTS).rglob("2*/plan.toml")).parent.glob("test_*.toml")
+        assert tomllib.loads(next(copy).read_text())["assumed"]["settings"] == {"election_ms": 800}
+    with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
+        assert cluster.wait_for_leader() != "n3"
