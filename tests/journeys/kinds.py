@@ -87,6 +87,8 @@ KINDS: dict[str, Callable[[], Path]] = {
     "many groups": partial(unpack, "many-groups"),
     "TOML system": partial(unpack, "toml-system"),
     "TOML system, untrusted": partial(unpack, "toml-system"),
+    "Compose file": partial(unpack, "compose-file"),
+    "Compose file, untrusted": partial(unpack, "compose-file"),
     "lease": partial(unpack, "lease"),
     "lease, untrusted": partial(unpack, "lease"),
     "live cluster": partial(unpack, "live-cluster"),

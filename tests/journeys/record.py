@@ -25,6 +25,7 @@ from pathlib import Path
 from onethrone import Cluster
 from onethrone.errors import PromiseViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
+from tests.support import images
 from tests.support.campaigns import until
 from tests.support.processes import ONETHRONE
 
@@ -82,7 +83,7 @@ def unpack(name: str) -> Path:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
         archive.extractall(folder)
     (run,) = folder.iterdir()
-    for plan in run.rglob("plan.toml"):  # paths beside the results, such as an OpenSSH config, are now here
+    for plan in [*run.rglob("plan.toml"), *run.rglob("*.yaml")]:  # paths beside the results are now here
         plan.write_text(re.sub(rf'[^"]*/{PREFIX}\w+', str(Path.cwd()), plan.read_text()))
     return run
 
@@ -148,6 +149,18 @@ def toml_system() -> None:
     _run("--system usurper.toml --kinds kill --seed 1 --time-limit 20", 1)
 
 
+def compose_file() -> None:
+    """etcd with its data in memory.  The image is an archive beside the results."""
+    text = (HERE.parents[1] / "examples/compose/etcd/compose.yaml").read_text()
+    text = text.replace("  ports:", "  tmpfs: [/data]\n  ports:").replace("    volumes:", "    x-volumes:")
+    Path("etcd.yaml").write_text(re.sub(r"\$\{ETCD_IMAGE.*", str(etcd_archive(Path.cwd())), text))
+    _run("--system etcd.yaml --kinds kill --seed 1 --time-limit 20", 1)
+
+
+def etcd_archive(folder: Path) -> Path:
+    return images.etcd().archive(folder / "etcd.tar")
+
+
 def lease() -> None:
     shutil.copy(HERE.parents[1] / "examples/leases/etcdctl.toml", ".")
     _onethrone("run --system etcdctl.toml --set lease_s=3 --kinds partition,stop --seed 1 --time-limit 30", 1)
@@ -204,6 +217,7 @@ RECORDINGS = {
         fast,
         many_groups,
         toml_system,
+        compose_file,
         lease,
         live_cluster,
         attached,

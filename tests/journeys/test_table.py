@@ -320,6 +320,8 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
 )
 def test_it_works_on_hosts(kind: str, column: str, make: Callable[[str], Run]) -> None:
     run = make(kind)
+    if kind == "Compose file":
+        record.etcd_archive(run.home)
     with record.usurpers(run.home) if kind == "attached" else contextlib.nullcontext():
         COLUMNS[column].works(command(column, run), run)
 

@@ -61,7 +61,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "as_store"),
+    *("name", "boot_s", "settings", "shortest_timeouts"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -101,6 +101,9 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
     if 0 < len(file.members) < guess.MEMBERS_MIN:
         yield Problem("", "members", f"needs at least {guess.MEMBERS_MIN} services, or no failure can be tolerated")
+    for key, value in file.assumed.settings.items() if file.assumed else ():
+        if type(value) not in (int, float) and key not in ("flags", "config"):  # others may name programs to fetch
+            yield Problem("assumed.settings", key, "needs a number")
     names = [each.name for each in formats()] if file.system else []
     if file.system and file.system not in names:
         yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
@@ -136,25 +139,21 @@ def formats() -> list[LogFormat]:
 
 def _with_catalog(document: Document, file: SystemFile) -> Document:
     """Rule 3: the document on top of its system's file in the catalog, if the members answer that file's poll."""
-    path = registry.file_of(file.system) if registry.in_catalog(file.system) else None
+    path = registry.file_of(file.system) if file.system in known.INSPECTORS else None
     if path is None or file.assumed is None or file.assumed.no_bounds:
         return document
     base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
-    commands = [base["poll"]["command"], base["clients"]["command"], base.get("step_down", "")]
-    base["programs"] = {name: base["programs"][name] for name in programs.used_by(base["programs"], base["start"], [])}
-    base["files"] = {
-        name: {"from": str(path.parent / entry["from"])}
-        for name, entry in base["files"].items()
-        if isinstance(entry, dict)
-    }
-    base["poll"]["command"], base["clients"]["command"], base["step_down"] = (
-        command and _ON_HOST + shlex.quote(command) for command in commands
-    )
-    base = {key: value for key, value in base.items() if key not in _OWN_START}
+    for table, key in ((base["poll"], "command"), (base["clients"], "command"), (base, "step_down")):
+        table[key] = _ON_HOST + shlex.quote(table[key]) if key in table else ""
+    scripts = {name: entry["from"] for name, entry in base["files"].items() if isinstance(entry, dict)}
     tables = {
-        key: base[key] | own for key, own in document.items() if key in ("claims", "files", "programs") and key in base
+        "files": {name: {"from": str(path.parent / source)} for name, source in scripts.items()},
+        "programs": programs.used_by(base["programs"], base["start"], []),
+        "claims": base["claims"],
+        "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
-    return base | document | tables
+    kept = {key: value for key, value in base.items() if key not in _OWN_START}
+    return kept | document | {key: table | document.get(key, {}) for key, table in tables.items()}
 
 
 class ComposeSystem(TomlSystem):
@@ -190,7 +189,7 @@ class ComposeSystem(TomlSystem):
         problems: list[Problem] = []
         values = assumed.settings | ({"client_port": port} if port else {})
         settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
-        toml.refuse(self._file.name, problems)
+        toml.refuse(self._file.name, problems or toml.out_of_range(settings, "assumed.settings"))
         return registry.create(name, settings, self._ensemble)
 
     # ---- the profile -------------------------------------------------------------------------------------------------

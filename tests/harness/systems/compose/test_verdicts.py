@@ -147,7 +147,8 @@ def test_nats_is_recognized_and_valid(served: Registry) -> None:
 
 def from_conda(package: str, version: str, program: str) -> Image:
     """An image with one program of a package, and the libraries that it loads."""
-    with conda.fetched(package, version, Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])) as tree:
+    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+    with conda.fetched(package, version, here) as tree:
         path = tree.path / "bin" / program
         return images.with_programs(program, path).derive(program, Entrypoint=[str(path)])
 

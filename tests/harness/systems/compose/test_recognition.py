@@ -1,0 +1,167 @@
+"""Who the members are: guessed from the file, and recognized in the logs.  And how a member's log is read in a run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.compose import document, guess, recognition
+from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
+from onethrone.harness.systems.compose.recognition import ServiceLog
+from onethrone.harness.systems.compose.system import formats
+from onethrone.harness.systems.containers import Container, Service
+from onethrone.harness.systems.interface import Node
+from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.systems.toml_system.patterns import PatternSet
+from onethrone.harness.systems.toml_system.tables import SystemFile
+from tests.support.paths import ROOT
+
+SAMPLES = ROOT / "tests/harness/systems"
+
+
+def service(name: str, image: str = "db", command: str = "", **fields: object) -> Service:
+    return Service(name=name, container=Container(image=image, command=command.split()), **fields)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("services", "members"),
+    [
+        ([service(name, name, "--peers=a:1,b:1,c:1") for name in "abc"] + [service("proxy", "x", "a b c")], "a b c"),
+        (
+            [service(name, "db", "--join=red,blue,sky") for name in ("red", "agent")]
+            + [*map(service, ("blue", "sky"))],
+            "blue red sky",
+        ),
+        ([*map(service, ("master", "replica", "guard10", "guard2", "guard1"))], "guard1 guard2 guard10"),
+        ([service("a", "db:1"), service("b", "db:2"), service("c", "db@sha256:0"), service("ui", "ui")], "a b c"),
+        ([*map(service, "abd"), service("c", depends_on={"d": "service_completed_successfully"})], "a b c"),
+        ([service("a"), service("b"), service("ui", "ui")], ""),
+    ],
+)
+def test_members_are_guessed_without_images(services: list[Service], members: str) -> None:
+    assert guess.members(services) == members.split()
+
+
+def logs_of(**texts: str) -> dict[str, ServiceLog]:
+    logs = {name: ServiceLog(name, formats()) for name in texts}
+    for name, text in texts.items():
+        for line in text.splitlines():
+            logs[name].feed(line)
+    return logs
+
+
+@pytest.mark.parametrize(
+    ("system", "path"),
+    [
+        ("zookeeper", "zookeeper/logs/recorded/3.9.3-logback.log"),
+        ("zookeeper", "zookeeper/logs/recorded/3.8.0-kafka.log"),
+        ("consul", "catalog_logs/consul.log"),
+        ("nomad", "catalog_logs/nomad.log"),
+        ("vault", "catalog_logs/vault-json.log"),
+        ("mongodb", "catalog_logs/mongodb.log"),
+        ("redis-sentinel", "catalog_logs/sentinel-two-masters.log"),
+        ("nats", "../../logs/nats-default-level.log"),
+        ("patroni", "../../logs/patroni.log"),
+    ],
+)
+def test_each_format_of_import_is_recognized(system: str, path: str) -> None:
+    (tier,) = recognition.tiers(logs_of(anything=(SAMPLES / path).read_text(), proxy="Loading success.\n"))
+    assert (tier.format.name, tier.members) == (system, ["anything"])
+
+
+def etcd(own: str, leader: str, cluster: str = "c1", *, banner: bool = True) -> str:
+    role = f"{own} became leader at term 2" if own == leader else f"raft.node: {own} elected leader {leader} at term 2"
+    return (
+        "2031-03-04 10:00:00.000000 I | etcdmain: etcd Version: 3.4.23\n" * banner
+        + f"2031-03-04 10:00:00.100000 I | etcdserver: starting member {own} in cluster {cluster}\n"
+        + f"raft2031/03/04 10:00:01 INFO: {role}\n"
+    )
+
+
+def kraft(sid: int, *, controller: bool) -> str:
+    state = "Leader(localId=1, epoch=3)" if sid == 1 else "FollowerState(fetchTimeoutMs=2000, epoch=3, leaderId=1)"
+    lines = [f"[QuorumController id={sid}] Creating new QuorumController"] * controller
+    lines.append(f"[RaftManager id={sid}] Completed transition to {state} from Unattached(epoch=2)")
+    return "".join(f"[2031-03-04 10:00:00,100] INFO {line} (org.apache.kafka.raft.QuorumState)\n" for line in lines)
+
+
+def patroni(own: str) -> str:
+    role = "the leader with the lock" if own == "p1" else "a secondary, and following a leader (p1)"
+    return f"2031-03-04 10:00:00,100 INFO: no action. I am ({own}), {role}\n"
+
+
+STORE = {f"e{own}": etcd(own, "a") for own in "abc"}
+FILE = SystemFile(compose="compose.yaml")
+
+
+def test_brokers_and_agents_have_no_vote() -> None:
+    kafka = {f"k{sid}": kraft(sid, controller=sid < 4) for sid in range(1, 6)}
+    agent = "2031/03/04 10:00:00 [INFO] consul: New leader elected: one\n"
+    assert [tier.members for tier in recognition.tiers(logs_of(agent=agent, **kafka))] == [["k1", "k2", "k3"]]
+
+
+def test_another_user_of_the_raft_library_is_not_taken_for_etcd() -> None:
+    assert recognition.tiers(logs_of(roach=etcd("a", "a", banner=False))) == []
+
+
+def test_of_two_tiers_the_one_with_bounds_is_tested_and_the_other_is_named() -> None:
+    logs = logs_of(**{f"p{n}": patroni(f"p{n}") for n in range(1, 5)}, **STORE)
+    keys = document.recognized(document.checked_tier(FILE, Path("compose.yaml"), logs, []), logs, {"ea": "it is gone"})
+    assert (keys.system, keys.members) == ("etcd", ["ea", "eb", "ec"])
+    assert 'members = ["p1", "p2", "p3", "p4"]' in keys.assumed.notes[0]
+    assert "ea could not be inspected" in keys.assumed.no_bounds
+
+    other = document.chosen_tier(SystemFile(members=("p1", "p2", "p3")), logs)
+    assert other is not None
+    assert other.format.name == "patroni"
+
+
+def test_clusters_of_one_system_are_told_apart_by_their_ids() -> None:
+    logs = logs_of(**STORE, **{f"x{own}": etcd(own, "d", "c2") for own in "def"})
+    assert [tier.members for tier in recognition.tiers(logs)] == [["ea", "eb", "ec"], ["xd", "xe", "xf"]]
+
+
+@pytest.mark.parametrize(
+    ("texts", "problem"),
+    [
+        ({name: etcd(name, name, f"c{name}") for name in "abc"}, "the logs show only etcd on a; etcd on b; etcd on c"),
+        (STORE | {"ed": etcd("d", "d")}, "ea and ed all lead"),
+        (dict.fromkeys("abc", "hello\nI am the primary\nbye"), "a logs: I am the primary"),
+    ],
+)
+def test_what_is_no_cluster_leads_to_a_system_file(texts: dict[str, str], problem: str) -> None:
+    with pytest.raises(UsageError, match="system init --from compose.yaml") as error:
+        document.checked_tier(FILE, Path("compose.yaml"), logs_of(**texts), [])
+    assert problem in str(error.value)
+
+
+def parsers() -> dict[str, MemberLogParser]:
+    """The service n2 runs on the host n1, and so on."""
+    nodes = {host: Node(host, sid, f"10.0.0.{sid}") for sid, host in enumerate(("n1", "n2"), 1)}
+    names = MemberNames({"n1": service("n2"), "n2": service("n3")}, nodes, {host: [host] for host in nodes})
+    none, log_format = PatternSet("patterns", {}), registry.log_format("etcd")
+    return {host: MemberLogParser(lambda: log_format.reader("x"), "", host, names, none, none, none) for host in nodes}
+
+
+def states(parser: MemberLogParser, text: str) -> list[tuple[str, str | None]]:
+    reports = [report for line in text.splitlines() for report in parser.parse(line)]
+    return [(report.role, report.leader) for report in reports if isinstance(report, StateReport)]
+
+
+def test_a_leader_is_named_by_its_host_once_it_has_logged_its_id() -> None:
+    n1, n2 = parsers().values()
+    assert states(n2, etcd("b", "a")) == [("FOLLOWING", None)]
+    assert states(n1, etcd("a", "a")) == [("LEADING", "n1")]
+    assert states(n2, etcd("b", "a")) == [("FOLLOWING", "n1")]
+    assert [n1.names.resolve(name, "n1") for name in ("n2:27017", "n3.lab", "10.0.0.2:8300")] == ["n1", "n2", "n2"]
+
+
+def test_a_leader_that_steps_down_while_it_shuts_down_no_longer_leads() -> None:
+    shutdown = (
+        "2031-03-04 10:00:05.000000 N | pkg/osutil: received terminated signal, shutting down...\n"
+        "raft2031/03/04 10:00:05 INFO: a became follower at term 3\n"
+    )
+    assert states(parsers()["n1"], etcd("a", "a") + shutdown) == [("LEADING", "n1"), ("LOOKING", None)]

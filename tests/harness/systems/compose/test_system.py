@@ -1,0 +1,101 @@
+"""A Compose file as an ordinary system, without hosts: its size, its bounds, what overrides them, and the errors."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.plan.schema import host_names
+from onethrone.harness.runs.options import plan_of
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from tests.support.outputs import command
+
+pytestmark = pytest.mark.containers
+
+Capture = pytest.CaptureFixture[str]
+MEMBERS = ["db1", "db2", "db3", "db4"]
+ETCD = 'system = "etcd"\n[assumed]\nsettings.election_ms = 3000\nclient_ports = { db1 = 1379, db2 = 2379 }\n'
+
+
+@pytest.fixture(scope="module")
+def compose(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("shop") / "docker-compose.yml"
+    path.write_text(json.dumps({"services": {name: {"image": "db"} for name in MEMBERS} | {"ui": {"image": "ui"}}}))
+    return path
+
+
+def system_file(compose: Path, folder: Path, text: str) -> Path:
+    path = folder / "mine.toml"
+    path.write_text(f'compose = "{compose}"\nmembers = {json.dumps(MEMBERS)}\n{text}')
+    return path
+
+
+def profile(path: Path) -> Profile:
+    return registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).profile()
+
+
+def judged(path: Path) -> dict[str, float]:
+    return {claim.promise: claim.bound_s for claim in profile(path).claims if claim.kind != "reported"}
+
+
+def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, capsys: Capture) -> None:
+    code, out, err = command(capsys, "run", "--system", compose, "--dry-run")
+    assert (code, "lab:4 is made" in out, "db4 on n4 (a guess" in out, "booting" in err) == (0, True, True, False), err
+
+
+def test_a_plan_needs_no_hosts(compose: Path, tmp_path: Path) -> None:
+    (tmp_path / "plan.toml").write_text(f'system = "{compose}"\n')
+    with ExitStack() as resources:
+        plan, _ = plan_of({"plan": tmp_path / "plan.toml"}, resources, dry_run=True)
+    assert len(host_names(plan)) == 4
+
+
+@pytest.mark.parametrize(
+    ("hosts", "problem"), [("lab:3", "has 4 members (db1, db2, db3 and db4)"), ("a,b,c,d", "runs only in a lab")]
+)
+def test_other_hosts_are_refused(compose: Path, hosts: str, problem: str, capsys: Capture) -> None:
+    code, _, err = command(capsys, "run", "--system", compose, "--hosts", hosts, "--dry-run")
+    assert (code, problem in err) == (254, True), err
+
+
+def test_init_writes_a_file_that_loads(compose: Path, tmp_path: Path, capsys: Capture) -> None:
+    code, out, _ = command(capsys, "system", "init", tmp_path / "mine.toml", "--from", compose)
+    assert (code, "--hosts lab:4" in out) == (0, True)
+    assert tomllib.loads((tmp_path / "mine.toml").read_text())["members"] == MEMBERS
+    assert [service.startup.name for service in profile(tmp_path / "mine.toml").services] == ["ui"]
+
+
+def test_one_bound_is_replaced_and_the_rest_stays(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, ETCD + '[claims]\nconvergence = "12s"\n')
+    assert judged(path).items() >= {"convergence": 12, "stepping-down": 7, "linearizable-reads": 0}.items()
+    assert profile(path).clients is not None
+
+
+def test_without_timeouts_nothing_about_time_is_judged(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "kraft"\nassumed = { no_bounds = "why", no_clients = "none" }\n')
+    assert judged(path).keys() == {"unique-leader", "no-crash"}
+    assert "writes are not tested: none" in profile(path).assumptions
+
+
+def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "nomad"\nassumed.settings.raft_multiplier = 4\n')
+    assert (judged(path)["convergence"], profile(path).default_port) == (50.5, 4646)
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ('system = "riak"', "needs one of"),
+        ('start = "db"', "has no effect beside compose"),
+        (ETCD + 'settings.program = "/bin/sh"', "needs a number"),
+        (ETCD.replace("3000", "0"), "election_ms"),
+    ],
+)
+def test_mistakes_are_named(compose: Path, tmp_path: Path, text: str, problem: str, capsys: Capture) -> None:
+    code, _, err = command(capsys, "system", "check", system_file(compose, tmp_path, text))
+    assert (code, problem in err) == (254, True), err
