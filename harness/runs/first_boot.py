@@ -54,9 +54,8 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.tables import SystemFile
-from onethrone.nemesis.kinds.backends import RESOLVER
 
-ELECTION_S = 120.0
+ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
 QUIET_S = 30.0
 """Seconds without a new line after which we stop waiting for a service that has shown no role."""
@@ -111,7 +110,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
         for top in mounted:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
-    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
+    what = [version.number(), file.members, file.system, file.init, file.join, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
@@ -199,8 +198,7 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         system = system_of(plan, ensemble)
         whole = WithServices(system, cluster.services)
         installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
-        only_names = {host: {RESOLVER.name: own[RESOLVER.name]} for host, own in cluster.capabilities.items()}
-        cluster = dataclasses.replace(cluster, capabilities=only_names, programs=stack.enter_context(installed))
+        cluster = dataclasses.replace(cluster, capabilities={}, programs=stack.enter_context(installed))
         history = stack.enter_context(files.temporary_folder()) / "history.jsonl"
         recorder = stack.enter_context(contextlib.closing(Recorder(history)))
         run = msgspec.convert(
