@@ -57,14 +57,38 @@ PREDECESSOR_S = 20.0
 
 CAPABILITIES = [
     f"CAP_{name}"
-    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
-    "SYS_CHROOT".split()
+    for name in [
+        "AUDIT_WRITE",
+        "CHOWN",
+        "DAC_OVERRIDE",
+        "FOWNER",
+        "FSETID",
+        "KILL",
+        "NET_BIND_SERVICE",
+        "SETFCAP",
+        "SETGID",
+        "SETPCAP",
+        "SETUID",
+        "SYS_CHROOT",
+    ]
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog userfaultfd".split()
+REFUSED_CALLS = [
+    "add_key",
+    "bpf",
+    "io_uring_setup",
+    "keyctl",
+    "perf_event_open",
+    "request_key",
+    "syslog",
+    "userfaultfd",
+]
 """Of the system calls that Docker refuses, those that need no capability."""
-MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
-READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
+MASKED = [
+    f"/proc/{name}"
+    for name in ["acpi", "asound", "kcore", "keys", "latency_stats", "sched_debug", "scsi", "timer_list"]
+]
+READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
 LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
@@ -390,6 +414,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
+        os.chmod(self._folder, 0o700)  # it gets copies of the image's setuid files
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
@@ -431,7 +456,9 @@ class Launcher:
                 messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
             message = messages[-1] if messages else f"crun ended with status {status}"
             is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
+            raise NotStarted(
+                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
+            )
 
     def _mount_root(self) -> None:
         os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
@@ -543,7 +570,9 @@ class Launcher:
         """Give the container our libfaketime, if we have it and its C library can load it.  Returns the mounts."""
         library, clock = os.environ.get("LD_PRELOAD", ""), os.environ.get("FAKETIME_TIMESTAMP_FILE")
         libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS) if clock else b""
-        if not (clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+        if not (
+            clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))
+        ):
             return []
         environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
         environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
