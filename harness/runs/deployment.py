@@ -384,6 +384,8 @@ class Deployment:
             server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
+        if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
+            server["stop_s"] = 0
         if spec.startup.restart != "no":
             server["restart"] = spec.startup.restart
         if health := self._health(host, release):
@@ -438,7 +440,7 @@ class Deployment:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
             answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
         services = [host for host in self._cluster.services if host not in self._unstarted]
-        answers |= self._injectors.send_all(dict.fromkeys(services, Request(do="stop", how="kill")), deadline_s)
+        answers |= self._injectors.send_all(dict.fromkeys(services, stop), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
