@@ -263,7 +263,7 @@ class _CoverageReader:
     def _on_step(self, event: FaultStep, grudge: object, cluster: ClusterState) -> None:
         fault, step, outcome = event
         # From its `invoke` on: a killed server may report its end before the kill is verified.
-        self._after = self._verified if outcome == "fail" else fault.kind if step == "start" else f"{fault.kind} over"
+        self._after = self._verified if outcome == "fail" else fault.kind if step != "stop" else f"{fault.kind} over"
         if outcome == "ok":
             self._verified = self._after
         if (step, outcome) == ("start", "invoke") and isinstance(grudge, dict):

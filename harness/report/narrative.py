@@ -59,6 +59,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
     token = "" if value.get("token") is None else f" with token {value['token']}"
     predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
     predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
+    predicates["address"] = f"now has the address {value.get('address')}"
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
 
@@ -79,7 +80,9 @@ def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
 def _describe_step(kind: str, value: Mapping[str, Any]) -> str:
     """A completed step of a fault.  Only the kind knows what the fields of its op mean."""
     hosts, starts = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
-    if kind in KINDS:
+    if kind in KINDS and value.get("step") == "change":
+        text = KINDS[kind].describe_change(hosts)
+    elif kind in KINDS:
         text = KINDS[kind].describe(starts, hosts, value)
     else:
         text = f"{kind} of {join_names(hosts)} {'begins' if starts else 'is over'}"

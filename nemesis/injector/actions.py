@@ -31,7 +31,7 @@ from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
 from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
-from onethrone.nemesis.injector.addresses import check_book, mac_of
+from onethrone.nemesis.injector.addresses import check_book, check_home, mac_of
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
@@ -163,7 +163,7 @@ class NetAction(Action):
         if not self.host.rules.faults:
             self._impaired_since = time.monotonic()
         if request.get("backend") == BACKEND:
-            fault = fault._replace(line=self._start_line(request, fault.following(rules.book)))
+            fault = fault._replace(line=self._start_line(request, fault))
         else:
             fault = fault._replace(links=self._with_queues(fault_id, links))
         verified = set_net(self.host, fault_id, fault)
@@ -185,6 +185,7 @@ class NetAction(Action):
         link = request["clients"].get("link", {}) if fault.clients else next(iter(fault.links.values()))
         impairment = Impairment.of(link, bool(request.get("only_data")))
         peers = [*fault.links, *(fault.clients.spared_addresses if fault.clients else ())]
+        peers = [self.host.rules.address_of(home) for home in peers]
         devices = {*map(packet_queues.device_to, peers), LOOPBACK} - ({""} if fault.clients else {"", LOOPBACK})
         if not devices:
             raise Refused("there is no route to %s" % ", ".join(peers))
@@ -571,9 +572,9 @@ class KillAction(Action):
 class MoveAction(Action):
     """The server is killed, and the host is cut off until it has another address (`harness.runs.moves`).
 
-    The fault holds the server down, so `KillAction` starts it, unless the request `arrive` has done so earlier.
-    The request `addresses` starts no fault.  It has the `book` (`nemesis.injector.addresses`), all `addresses` by host,
-    this host's `home` address, and the server's `files`.
+    The request has the host's `home` address.  The fault holds the server down, so `KillAction` starts it, unless the
+    request `arrive` has done so earlier.  The request `addresses` starts no fault.  It has the `book`
+    (`nemesis.injector.addresses`), all `addresses` by host, `home`, and the server's `files`.
     """
 
     do = "move"
@@ -586,6 +587,7 @@ class MoveAction(Action):
         fault_id, server = request["fault"], self.host.server(request)
         if server.attached:
             raise Refused("the server is somebody else's, so its host never moves")
+        check_home(request.get("home"))
         server.down.add(fault_id)
         self.held[fault_id] = server
         verified = yield from server.kill("kill")

@@ -67,6 +67,12 @@ def check_book(book: object) -> dict[str, str]:
     raise Refused('"book" has to be an object: home address -> current address')
 
 
+def check_home(home: object) -> None:
+    """Raises Refused unless the lab has given this host that address.  Peers would match a wrong MAC otherwise."""
+    if not isinstance(home, str) or _read("/sys/class/net/%s/address" % DEVICE).strip() != mac_of(home):
+        raise Refused("%s is not the address that its lab gave it; after a killed run, use `onethrone heal`" % (home,))
+
+
 class OwnAddress:
     """This host's address, and the ones that it had."""
 
@@ -79,8 +85,6 @@ class OwnAddress:
 
     def move(self, home: str, address: str) -> None:
         """Give up the current address for this one, and read that back.  Raises Refused and OSError."""
-        if _read("/sys/class/net/%s/address" % DEVICE).strip() != mac_of(home):
-            raise Refused("%s is not the device of the lab's host %s" % (DEVICE, home))
         linux.run("ip", "link", "set", DEVICE, "alias", MARK + home)
         self._earlier.add(self.current or home)
         _assign(address)

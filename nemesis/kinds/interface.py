@@ -481,7 +481,7 @@ class Kind:
 
     def describe_change(self, hosts: list[str]) -> str:
         """Like `describe`, for the step `change`."""
-        return "it changes"
+        return f"the {self.noun or self.name} of {join_names(hosts)} changes"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         """Say what the fault changed on one host, if its parameters leave that open.

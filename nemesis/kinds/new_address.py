@@ -128,7 +128,7 @@ class NewAddress(OnServers):
         stale = {"do": "dns", "fault": fault.id, "answer": "stale", "hosts": list(hosts), "addresses": old}
         asking = {host: {**stale, "own": host in hosts} for host in grudge}
         move = {**self.request, "fault": fault.id, "address": fault.params.get("address", FRESH)}
-        return {host: {**move, "stale": asking.pop(host, None)} for host in hosts} | asking
+        return {host: {**move, "home": old[host], "stale": asking.pop(host, None)} for host in hosts} | asking
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"address": variant or FRESH, LATE_S: rng.choice((0, log_uniform(rng, 1, 30)))}
