@@ -7,6 +7,7 @@ The rules:
 3.  All mistakes are reported together, each with its line.
 4.  `log_format = "NAME"` adds the patterns of `catalog/logs/NAME.toml`, after the file's own.
 5.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
+6.  A Compose file stands for a file whose only keys are `compose` and `name`.
 """
 
 from __future__ import annotations
@@ -25,9 +26,11 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
-from onethrone.harness.systems.toml_system import claims, patterns, placeholders, programs, sources
+from onethrone.harness.systems.notation import is_compose_file
+from onethrone.harness.systems.toml_system import claims, images, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
@@ -44,14 +47,37 @@ def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -
     return parse(read_document(path), path, settings)
 
 
+def document_of(path: Path) -> toml.Document:
+    """Read a TOML system as it stands.  A Compose file is not opened.  Raises UsageError."""
+    if is_compose_file(path):
+        return {"compose": path.name, "name": _name_of_compose_file(path)}
+    return toml.read(path, noun="system file")
+
+
+def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> Path | None:
+    """The Compose file that a system is or names; None if there is none, or the system's file cannot be read."""
+    try:
+        name = sources.compose_name(document_of(path), settings)
+    except UsageError:
+        return None
+    return (path.absolute() if is_compose_file(path) else sources.find(path, name)) if name else None
+
+
 def read_document(path: Path) -> toml.Document:
     """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
     renamed: dict[str, str] = {}
-    document = toml.upgrade(toml.read(path, noun="system file"), SystemFile, renamed)
+    document = toml.upgrade(document_of(path), SystemFile, renamed)
     if not provenance.in_run(path):
         toml.warn_of_old_keys(path, renamed)
         toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
     return document
+
+
+def _name_of_compose_file(path: Path) -> str:
+    """What is special about the file's name.  For `compose.yaml` it is that of its folder, as with Compose."""
+    own = re.sub(r"(docker[-_.]?)?compose", "", path.stem, flags=re.IGNORECASE)
+    names = (re.sub(r"[^A-Za-z0-9_-]+", "-", text).strip("-_")[:24] for text in (own, path.absolute().parent.name))
+    return next(filter(None, names), "compose")
 
 
 def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
@@ -67,6 +93,8 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         events=decode_events(system.events, problems),
         claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
     )
+    if images.image_of(system.programs) and "user" not in document:
+        system = msgspec.structs.replace(system, user="")
     problems += [*_problems(system, document), *_pattern_problems(system, document), *claims.problems(system)]
     toml.refuse(path, problems)
     return system
@@ -155,10 +183,17 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
 
-    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.
+    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.  A Compose file is copied without
+    its secrets (`compose.copies`), and may raise UsageError.
     """
+    if is_compose_file(source):
+        compose_file.read(source).copy.write(target)
+        return
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
+    if name := sources.compose_name(document, settings):
+        sources.folder_of(target).mkdir(exist_ok=True)
+        compose_file.read(sources.find(source, name)).copy.write(sources.copy_path(target, name))
     sources.copy(sources.names(document, settings), source, target)
     programs.note_origin(document, source, target)
     if document == original:
@@ -174,9 +209,14 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
-    if "start" not in document:
+    yield from images.problems(system.programs, system.log_files)
+    if "compose" in document:
+        yield from _compose_problems(system, document)
+    elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
+        yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
+    elif "start" not in document and not images.image_of(system.programs):
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    elif isinstance(document["start"], str) and not system.start.strip():
+    elif isinstance(document.get("start"), str) and not system.start.strip():
         yield Problem("", "start", "is empty; it needs the command that runs a server")
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
@@ -195,8 +235,21 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from _data_problems(system)
 
 
+def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    if not is_compose_file(system.compose) or "\0" in system.compose:
+        yield Problem("", "compose", "needs the path of a Compose file, which ends in .yaml or .yml")
+    for key in document.keys() & {"start", "user", "data_dir"}:
+        yield Problem("", key, "has no effect beside compose, which says how a server runs; remove it")
+    if len(set(system.members)) < len(system.members):
+        yield Problem("", "members", "names a service twice")
+    if system.init and not system.members:
+        yield Problem("", "members", "is missing: init runs on the first of them")
+
+
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
-    if system.survives_power_cut and not system.data_dir:
+    if system.data_dir.startswith("/") and (system.compose or images.image_of(system.programs)):
+        return
+    if system.survives_power_cut and not (system.data_dir or system.compose):
         yield Problem("", "survives_power_cut", "needs data_dir, the folder that loses what was not synced")
     if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'needs a folder below the working directory, or ".", not {system.data_dir!r}')
@@ -263,7 +316,9 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     polled = bool(system.poll.by_key())
-    if "patterns" not in document and not polled:
+    if system.compose and not system.sources("follows", "no_leader", "steps_down"):
+        pass  # the reader of a known system may show who leads
+    elif "patterns" not in document and not polled:
         yield Problem("", "patterns", "is missing: the regular expressions that show who leads")
     elif isinstance(document.get("patterns", {}), dict) and not system.sources("leads"):
         yield Problem("poll" if polled else "patterns", "leads", "is missing: without it, nobody knows who leads")
