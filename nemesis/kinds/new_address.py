@@ -26,6 +26,7 @@ from onethrone.nemesis.kinds.backends import NFT, RESOLVER
 from onethrone.nemesis.kinds.interface import (
     ENDLESS_S,
     Change,
+    Draw,
     Effects,
     Fault,
     FaultTemplate,
@@ -71,6 +72,7 @@ class NewAddress(OnServers):
         FaultTemplate(name, "follower", variant=SWAP),
     )
     usual_targets = "leader"
+    drawn = Draw.SERVERS | Draw.STORES | Draw.CANDIDATES
     request = {"do": MOVE}
     moves = True
     simulation = "NewAddress"
@@ -128,7 +130,7 @@ class NewAddress(OnServers):
         stale = {"do": "dns", "fault": fault.id, "answer": "stale", "hosts": list(hosts), "addresses": old}
         asking = {host: {**stale, "own": host in hosts} for host in grudge}
         move = {**self.request, "fault": fault.id, "address": fault.params.get("address", FRESH)}
-        return {host: {**move, "stale": asking.pop(host, None)} for host in hosts} | asking
+        return {host: {**move, "home": old[host], "stale": asking.pop(host, None)} for host in hosts} | asking
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"address": variant or FRESH, LATE_S: rng.choice((0, log_uniform(rng, 1, 30)))}
