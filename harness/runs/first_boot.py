@@ -29,7 +29,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness.common import files, signals, user_dirs
+from onethrone.harness.common import files, masking, signals, user_dirs
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
@@ -54,9 +54,8 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.tables import SystemFile
-from onethrone.nemesis.kinds.backends import RESOLVER
 
-ELECTION_S = 120.0
+ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
 QUIET_S = 30.0
 """Seconds without a new line after which we stop waiting for a service that has shown no role."""
@@ -111,14 +110,14 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
         for top in mounted:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
-    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
+    what = [version.number(), file.members, file.system, file.init, file.join, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
 def _digests(project: Project) -> list[str]:
     digests = []
-    for image in sorted({one.container.image for one in project.services.values()}):
-        with images.fetched(image, platform.machine()) as tree:
+    for image, build in sorted({one.container.image: one.container.build for one in project.services.values()}.items()):
+        with images.fetched(image, platform.machine(), build=build) as tree:
             digests.append(tree.sha256)
     return digests
 
@@ -170,7 +169,8 @@ class _Lab:
         data = self.cluster.remotes[host].run(script, idempotent=True).stdout
         data = data[: data.rfind(b"\n") + 1] or data * (len(data) == READ_BYTES_MAX)
         self.offsets[name] = offset + len(data)
-        return [line for line in data.decode(errors="replace").splitlines() if not line.startswith(PREFIX)]
+        lines = masking.masked(data.decode(errors="replace")).splitlines()
+        return [line for line in lines if not line.startswith(PREFIX)]
 
     def is_gone(self, name: str) -> bool:
         return self.deployment.order.is_gone(self.hosts[name])
@@ -198,8 +198,7 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         system = system_of(plan, ensemble)
         whole = WithServices(system, cluster.services)
         installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
-        only_names = {host: {RESOLVER.name: own[RESOLVER.name]} for host, own in cluster.capabilities.items()}
-        cluster = dataclasses.replace(cluster, capabilities=only_names, programs=stack.enter_context(installed))
+        cluster = dataclasses.replace(cluster, capabilities={}, programs=stack.enter_context(installed))
         history = stack.enter_context(files.temporary_folder()) / "history.jsonl"
         recorder = stack.enter_context(contextlib.closing(Recorder(history)))
         run = msgspec.convert(
