@@ -60,6 +60,7 @@ CHATTY = """#!/bin/sh
 leak="$1 $IN_ENV_FILE $PASSED_THROUGH $(cat /run/secrets/stored)"
 echo "ERROR: I know $leak, which has ${#leak} characters"
 if [ "$HOSTNAME" = a ]; then echo "leads in term 1 with $leak"; else echo "follows a in term 1 with $leak"; fi
+[ -f /data/keep ] && rm /data/keep && echo "removed my copy"; touch /data/new /data/link/new
 trap exit TERM
 sleep 3600 & wait
 """
@@ -139,11 +140,15 @@ def schedule(*faults: dict[str, object]) -> Path:
     return path
 
 
-def test_no_byte_of_a_run_or_its_pack_has_a_secret(
+def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     tmp_path: Path, registry: images.Registry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     registry.push(images.busybox(), "app:nightly")
     system = project(tmp_path / "mine", registry, CHATTY, monkeypatch)
+    (data := tmp_path / "mine/data").mkdir()
+    (data / "keep").touch()
+    (data / "link").symlink_to(data)
+    (tmp_path / "mine/compose.override.yaml").write_text("services: {a: {volumes: ['./data:/data']}}")
     faults = schedule({"kind": "kill", "targets": "n3", "for_s": 0.5})
     output = succeeds("run", "--system", system, "--schedule", faults, codes=(0, 2))
     assert "`mem_limit` of a, b, c and helper is ignored" in output
@@ -152,9 +157,12 @@ def test_no_byte_of_a_run_or_its_pack_has_a_secret(
     assert files_with(printed, run) >= {"history.jsonl", "report.html#packed"}
     assert "report.html" in files_with("mem_limit", run)
     assert not files_with(SECRET, run)
+    assert "n1/server.log" in files_with("removed my copy", run)
+    assert sorted(os.listdir(data)) == ["keep", "link"]
 
     output = succeeds("pack", run, "--out", "sent.zip")
     assert "its receiver must set IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
+    assert f"does not include {data}" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
     assert "--password=" in succeeds("run", "--plan", run / "plan.toml", "--dry-run")
