@@ -57,14 +57,38 @@ PREDECESSOR_S = 20.0
 
 CAPABILITIES = [
     f"CAP_{name}"
-    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
-    "SYS_CHROOT".split()
+    for name in [
+        "AUDIT_WRITE",
+        "CHOWN",
+        "DAC_OVERRIDE",
+        "FOWNER",
+        "FSETID",
+        "KILL",
+        "NET_BIND_SERVICE",
+        "SETFCAP",
+        "SETGID",
+        "SETPCAP",
+        "SETUID",
+        "SYS_CHROOT",
+    ]
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog userfaultfd".split()
+REFUSED_CALLS = [
+    "add_key",
+    "bpf",
+    "io_uring_setup",
+    "keyctl",
+    "perf_event_open",
+    "request_key",
+    "syslog",
+    "userfaultfd",
+]
 """Of the system calls that Docker refuses, those that need no capability."""
-MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
-READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
+MASKED = [
+    f"/proc/{name}"
+    for name in ["acpi", "asound", "kcore", "keys", "latency_stats", "sched_debug", "scsi", "timer_list"]
+]
+READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
 LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
@@ -188,16 +212,17 @@ class Setup:
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
 
-    def server_processes(self) -> list[int]:
-        """Process 1 and what descends from it, as the host numbers them."""
+    def processes_for_faketime(self) -> list[int]:
+        """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
         parents = {}
         for name in filter(str.isdecimal, os.listdir("/proc")):
             with contextlib.suppress(OSError, IndexError):
                 parents[int(name)] = int(_stat(int(name))[1])
         try:
-            pids = [_running(self.base)["init"][0]]
+            status = _running(self.base)
         except (OSError, KeyError):
             return []
+        pids = [] if status.get("lacks_faketime") else [status["init"][0]]
         for pid in pids:
             pids += [child for child, parent in parents.items() if parent == pid]
         return pids
@@ -296,7 +321,7 @@ def keep_mounts_private() -> None:
 
 
 def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False) -> int:
-    """Start a program of the host, without our libfaketime.  `streams` says what replaces its descriptors."""
+    """Start a program of the host.  `streams` says what replaces its descriptors."""
     pid = os.fork()
     if pid:
         return pid
@@ -390,6 +415,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
+        os.chmod(self._folder, 0o700)  # it gets copies of the image's setuid files
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
@@ -431,7 +457,9 @@ class Launcher:
                 messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
             message = messages[-1] if messages else f"crun ended with status {status}"
             is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
+            raise NotStarted(
+                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
+            )
 
     def _mount_root(self) -> None:
         os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
@@ -540,16 +568,18 @@ class Launcher:
                 raise
 
     def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
-        """Give the container our libfaketime, if we have it and its C library can load it.  Returns the mounts."""
-        library, clock = os.environ.get("LD_PRELOAD", ""), os.environ.get("FAKETIME_TIMESTAMP_FILE")
-        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS) if clock else b""
-        if not (clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+        """Give the container our libfaketime, if a fault needs it and its C library can load it.  Returns the mounts."""
+        library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
+        if not (library and clock):
+            return []
+        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS)
+        if not (libc and all(version in libc for version in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+            self._report(lacks_faketime=True)
             return []
         environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
         environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
-        semaphore, memory = _libc_getenv("FAKETIME_SHARED").split()
+        semaphore, memory = environment["FAKETIME_SHARED"].split()
         shared = [f"/dev/shm/sem.{semaphore[1:]}", f"/dev/shm{memory}"]
-        environment["FAKETIME_SHARED"] = f"{semaphore} {memory}"
         for path in shared:
             os.chmod(path, 0o666)  # an entrypoint may change its user
         folders = [os.path.dirname(clock)]
@@ -560,13 +590,6 @@ class Launcher:
             _bind(library, "/dev/libfaketime.so", read_only=True),
             *(_bind(path, path, read_only=path in folders) for path in [*shared, *folders]),
         ]
-
-
-def _libc_getenv(name: str) -> str:
-    """A variable that a library may have set since Python read them."""
-    getenv = ctypes.CDLL(None).getenv
-    getenv.restype = ctypes.c_char_p
-    return os.fsdecode(getenv(name.encode()) or b"")
 
 
 def run(base: str, argv: Sequence[str]) -> int:
