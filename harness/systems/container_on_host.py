@@ -515,6 +515,9 @@ class Launcher:
         path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)
         if not os.path.exists(path):
             self._create(path, source or resolve(self._root, target), volume.get("attributes"), user)
+        elif shared and "attributes" not in volume and _is_unused(path) and os.path.isdir(resolve(self._root, target)):
+            # The container that came first had nothing there.  Docker fills an empty volume from any image.
+            self._call("cp", "-a", "--no-preserve=xattr", "--", f"{resolve(self._root, target)}/.", path)
         return _bind(os.path.realpath(path), target, read_only=read_only)
 
     def _create(self, path: str, source: str, attributes: dict[str, list[int]] | None, user: dict[str, Any]) -> None:
@@ -560,6 +563,12 @@ class Launcher:
             _bind(library, "/dev/libfaketime.so", read_only=True),
             *(_bind(path, path, read_only=path in folders) for path in [*shared, *folders]),
         ]
+
+
+def _is_unused(folder: str) -> bool:
+    """Whether it is as `mkdir` left it."""
+    status = os.stat(folder)
+    return (status.st_uid, status.st_gid, status.st_mode) == (0, 0, stat.S_IFDIR | 0o755) and not os.listdir(folder)
 
 
 def _libc_getenv(name: str) -> str:

@@ -12,13 +12,14 @@ from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onet
 
 pytestmark = [pytest.mark.lab, pytest.mark.compose]
 
-# Each member runs as `app`, and can read its configuration only if the owner and the mode are the job's.
+# Each member runs as `app`.  It can read its configuration only if the owner is the one that the job set, and write
+# to /marks only if that is as in its own image.
 MEMBER = """
   etcd{number}:
     image: {etcd}
     user: app
-    entrypoint: [sh, -c, 'set -a; . /config/etcd{number}.env; exec etcd']
-    volumes: ["./config:/config:ro", "data{number}:/home/app"]
+    entrypoint: [sh, -c, 'echo etcd{number} >> /marks/starts && set -a && . /config/etcd{number}.env && exec etcd']
+    volumes: ["./config:/config:ro", "data{number}:/home/app", "marks:/marks"]
     restart: always
     depends_on:
       setup: {{condition: service_completed_successfully}}
@@ -27,14 +28,15 @@ OTHERS = """
   setup:
     image: {busybox}
     command: [sh, /config/setup.sh]
-    volumes: ["./config:/config"]
+    volumes: ["./config:/config", "marks:/marks"]
   agent:
     image: {etcd}
-    command: [sh, -c, 'while sleep 1; do etcdctl --endpoints etcd1:2379 endpoint health; done']
+    command: [sh, -c, 'while sleep 1; do etcdctl --endpoints etcd1:2379 endpoint health; xargs < /marks/starts; done']
+    volumes: ["marks:/marks:ro"]
     healthcheck: {{disable: true}}
     depends_on:
       etcd1: {{condition: service_healthy}}
-volumes: {{data1: null, data2: null, data3: null}}
+volumes: {{data1: null, data2: null, data3: null, marks: null}}
 """
 SETUP = """
 for name in etcd1 etcd2 etcd3; do
@@ -60,6 +62,11 @@ for = "2s"
 kind = "partition"
 targets = "leader"
 for = "5s"
+
+[[fault]]
+kind = "wipe"
+targets = "n2"
+for = "1s"
 """
 
 
@@ -67,7 +74,8 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(tmp_path: P
     (config := tmp_path / "config").mkdir()
     (config / "setup.sh").write_text(SETUP)
     (tmp_path / "faults.toml").write_text(SCHEDULE)
-    checked = images.etcd().derive("checked-etcd", Healthcheck={"Test": ["CMD-SHELL", "etcdctl endpoint health"]})
+    marks, check = images.member("marks/", uid=1001, gid=1001), {"Test": ["CMD-SHELL", "etcdctl endpoint health"]}
+    checked = images.etcd().derive("checked-etcd", [marks], Healthcheck=check)
     with images.registry() as registry:
         names = {"etcd": registry.push(checked), "busybox": registry.push(images.busybox())}
         members = "".join(MEMBER.format(number=number, **names) for number in (1, 2, 3))
@@ -84,3 +92,5 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(tmp_path: P
     assert [path.name for path in config.iterdir()] == ["setup.sh"]
     answers = (run / "services/agent/service.log").read_text().splitlines()
     assert any("is healthy" in line for line in answers[-6:]), "the agent did not find etcd1 at its new address"
+    starts = [line for line in answers if line.startswith("etcd") and ":" not in line][-1].split()
+    assert min(starts.count("etcd1"), starts.count("etcd2")) >= 2, "the wipe of n2 has reached the shared volume"
