@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import subprocess
+from collections.abc import Iterator
 
 import pytest
 
 from onethrone.checker.history import read
+from onethrone.harness.systems import tools
 from tests.support import images
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
+from tests.support.lab_runs import assert_valid_unless_starved, latest_run
+from tests.support.processes import wait_for_exit
+from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, sandbox
 
-pytestmark = [pytest.mark.lab, pytest.mark.compose]
+pytestmark = [pytest.mark.lab, pytest.mark.compose, NEEDS_ROOT]
 
 # Each member runs as `app`.  It can read its configuration only if the owner is the one that the job set, and write
 # to /marks only if that is as in its own image.
@@ -70,20 +74,32 @@ for = "1s"
 """
 
 
-def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(tmp_path: Path) -> None:
-    (config := tmp_path / "config").mkdir()
+@pytest.fixture
+def box() -> Iterator[Sandbox]:
+    """The machine of a user without root.  It has no network, so it gets Compose from us."""
+    with sandbox(ordinary=True) as machine:
+        (folder := machine.home.parent / "bin").mkdir()
+        machine.as_root(f"install {tools.command('docker-compose')[0]} {folder}")
+        machine.become += ["env", f"PATH={folder}:/usr/bin:/bin"]
+        yield machine
+
+
+def test_etcd_that_a_job_configures_through_a_shared_folder_is_valid(box: Sandbox) -> None:
+    (config := box.home / "config").mkdir()
     (config / "setup.sh").write_text(SETUP)
-    (tmp_path / "faults.toml").write_text(SCHEDULE)
+    (box.home / "faults.toml").write_text(SCHEDULE)
     marks, check = images.member("marks/", uid=1001, gid=1001), {"Test": ["CMD-SHELL", "etcdctl endpoint health"]}
     checked = images.etcd().derive("checked-etcd", [marks], Healthcheck=check)
-    with images.registry() as registry:
+    with images.registry(enter=box.enter) as registry:
         names = {"etcd": registry.push(checked), "busybox": registry.push(images.busybox())}
         members = "".join(MEMBER.format(number=number, **names) for number in (1, 2, 3))
-        (tmp_path / "compose.yaml").write_text(f"services:{members}{OTHERS.format(**names)}")
-        options = ("--schedule", tmp_path / "faults.toml", "--results", tmp_path / "results")
-        result = onethrone("run", "--system", tmp_path / "compose.yaml", *options, timeout_s=600)
-    assert_valid_unless_starved(result, tmp_path / "results")
-    run = latest_run(tmp_path / "results")
+        (box.home / "compose.yaml").write_text(f"services:{members}{OTHERS.format(**names)}")
+        process = box.start_onethrone("run", "--system", "compose.yaml", "--schedule", "faults.toml")
+        output, errors = wait_for_exit(process, DEADLINE_S)
+    result = subprocess.CompletedProcess(process.args, process.returncode, output, errors)
+    assert_valid_unless_starved(result, box.home / "results")
+    assert not box.as_root("ls /var/tmp").strip()
+    run = latest_run(box.home / "results")
     first, *_, end = read(run)
     assert len(first.value["ensemble"]) == 3
     assert end.value["services"] == {"agent": {"host": "n4"}, "setup": {"host": "n5"}}
