@@ -390,6 +390,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
+        os.chmod(self._folder, 0o700)  # it gets copies of the image's setuid files
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):

@@ -73,6 +73,7 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Pat
     """
     keys = path / "keys"
     keys.mkdir(mode=0o700)
+    (path / "hosts").mkdir(mode=0o700)  # a container may leave setuid files there
     (path / lab_host.SHARED).mkdir(mode=0o700)
     public = _generate_keys({name: keys / name for name in ("id_ed25519", *hosts)})
     (path / "known_hosts").write_text("".join(f"{name},{address} {public[name]}\n" for name, address in hosts.items()))

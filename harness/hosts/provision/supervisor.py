@@ -68,6 +68,7 @@ LOCK_DEADLINE_S = 20.0
 OWN_NAMES = (
     "hosts",
     "containers",
+    "shared",
     "keys",
     "known_hosts",
     "ssh_config.new",
@@ -93,7 +94,7 @@ def sweep(directory: str, lock: int) -> None:
     _remove_cgroups(directory)
     for name in OWN_NAMES:
         for _ in range(_SWEEPS_MAX):
-            shutil.rmtree(name, ignore_errors=True, dir_fd=lock)
+            _remove_tree(name, lock)
             with contextlib.suppress(OSError):
                 os.unlink(name, dir_fd=lock)
             if not _contains(lock, name):
@@ -102,6 +103,13 @@ def sweep(directory: str, lock: int) -> None:
             time.sleep(0.02)
     with contextlib.suppress(OSError):
         os.rmdir(directory)
+
+
+def _remove_tree(name: str, folder: int) -> None:
+    try:
+        shutil.rmtree(name, ignore_errors=True, dir_fd=folder)
+    except RecursionError:  # a server can nest its folders more deeply than Python can follow
+        subprocess.run(["rm", "-rf", f"/proc/self/fd/{folder}/{name}"], pass_fds=[folder], check=False)
 
 
 def _remove_cgroups(directory: str) -> None:

@@ -24,12 +24,12 @@ SHORT = ("--time-limit", "20", "--seed", "1", "--kinds", "kill,partition,pause")
 
 
 @pytest.fixture
-def box() -> Iterator[Sandbox]:
+def box(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     """It has no network, so it gets Compose from us."""
-    with sandbox(ordinary=True) as machine:
+    with sandbox(ordinary=getattr(request, "param", "") != "root") as machine:
         (folder := machine.home.parent / "bin").mkdir()
         machine.as_root(f"install {tools.command('docker-compose')[0]} {folder}")
-        machine.become += ["env", f"PATH={folder}:/usr/bin:/bin"]
+        machine.become += ["env", f"PATH={folder}:/usr/sbin:/usr/bin:/bin", f"HOME={machine.home}", "XDG_CACHE_HOME="]
         yield machine
 
 
@@ -103,13 +103,38 @@ def test_a_pack_runs_the_same_image_after_its_tag_has_moved(box: Sandbox, served
     assert ids_in(latest(box)) == {moved.id}
 
 
-def test_a_killed_run_leaves_no_container_and_no_mount(box: Sandbox, served: Registry) -> None:
-    write(box, etcd(served.push(images.etcd())))
-    before = box.traces()
-    run = box.start_onethrone("run", "--system", "compose.yaml", "--time-limit", "300")
-    while not box.as_root("pgrep -x etcd || true"):
-        assert run.poll() is None
-    box.as_root("kill -9 $(pgrep -of '^[^ ]*python[^ ]* -c from.onethrone.harness.cli')")
-    wait_for_exit(run, DEADLINE_S)
+_VANDAL = """#!/bin/sh
+cp /usr/bin/busybox /planted && chmod 4755 /planted
+for _ in $(seq 12); do deep=$(printf 'd/%.0s' $(seq 100)); mkdir -p $deep && cd $deep; done; cd /
+for path in VICTIM /out/ /proc/1/root/out/; do echo x > $path/file; done
+exec "$@"
+"""
+
+
+@pytest.mark.parametrize("ending", ["finished", "killed"])
+@pytest.mark.parametrize("box", ["ordinary", "root"], indirect=True)
+def test_a_hostile_image_harms_nothing_and_leaves_nothing(box: Sandbox, served: Registry, ending: str) -> None:
+    victim = box.home / "victim"
+    output_of(box.start("sh", "-c", f"mkdir {victim} && echo precious > {victim}/file"))
+    contents = [
+        images.symlink("out", str(victim)),
+        images.member("volume/planted", "#!/bin/sh", mode=0o4755),
+        images.member("vandal", _VANDAL.replace("VICTIM", str(victim))),
+    ]
+    volumes: dict[str, Any] = {path: {} for path in ("/volume", "/out", f"/../../{victim}")}
+    image = images.etcd().derive("vandal", contents, Entrypoint=["/vandal"], Volumes=volumes, WorkingDir="/out/../new")
+    write(box, etcd(served.push(image)))
+    before, state = box.traces(), f"find {victim} -printf '%p %m %U %s %C@ '"
+    untouched = box.as_root(state)
+    run = box.start_onethrone("run", "--system", "compose.yaml", "--time-limit", "10", "--kinds", "kill")
+    while not box.as_root("pgrep -x etcd; sleep 0.2"):
+        assert run.poll() is None, run.communicate()
+    search = "find /var/tmp -name planted 2>/dev/null || true"
+    assert box.as_root(search)
+    assert not box.as_root(f"setpriv --reuid 4243 --regid 4243 --clear-groups {search}")
+    if ending == "killed":
+        box.as_root("kill -9 $(pgrep -of '^[^ ]*python[^ ]* -c from.onethrone.harness.cli')")
+    output, errors = wait_for_exit(run, DEADLINE_S)
+    assert ending == "killed" or run.returncode == 0, output + errors
     wait_until(lambda: box.traces() == before)
-    assert box.traces() == before
+    assert (box.traces(), box.as_root(state)) == (before, untouched)
