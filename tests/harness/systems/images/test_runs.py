@@ -128,7 +128,7 @@ def test_a_hostile_image_harms_nothing_and_leaves_nothing(box: Sandbox, served: 
     untouched = box.as_root(state)
     run = box.start_onethrone("run", "--system", "compose.yaml", "--time-limit", "10", "--kinds", "kill")
     while not box.as_root("pgrep -x etcd; sleep 0.2"):
-        assert run.poll() is None, run.communicate()
+        assert run.poll() is None, run.communicate()[1]
     search = "find /var/tmp -name planted 2>/dev/null || true"
     assert box.as_root(search)
     assert not box.as_root(f"setpriv --reuid 4243 --regid 4243 --clear-groups {search}")
