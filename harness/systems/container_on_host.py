@@ -57,38 +57,14 @@ PREDECESSOR_S = 20.0
 
 CAPABILITIES = [
     f"CAP_{name}"
-    for name in [
-        "AUDIT_WRITE",
-        "CHOWN",
-        "DAC_OVERRIDE",
-        "FOWNER",
-        "FSETID",
-        "KILL",
-        "NET_BIND_SERVICE",
-        "SETFCAP",
-        "SETGID",
-        "SETPCAP",
-        "SETUID",
-        "SYS_CHROOT",
-    ]
+    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
+    "SYS_CHROOT".split()
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = [
-    "add_key",
-    "bpf",
-    "io_uring_setup",
-    "keyctl",
-    "perf_event_open",
-    "request_key",
-    "syslog",
-    "userfaultfd",
-]
+REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog userfaultfd".split()
 """Of the system calls that Docker refuses, those that need no capability."""
-MASKED = [
-    f"/proc/{name}"
-    for name in ["acpi", "asound", "kcore", "keys", "latency_stats", "sched_debug", "scsi", "timer_list"]
-]
-READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
+MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
+READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
 LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
@@ -457,9 +433,7 @@ class Launcher:
                 messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
             message = messages[-1] if messages else f"crun ended with status {status}"
             is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(
-                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
-            )
+            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
 
     def _mount_root(self) -> None:
         os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
@@ -531,6 +505,8 @@ class Launcher:
     def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
         """The mount of a volume, which is created if it is not there: at the first start, and after a wipe."""
         target, read_only = volume["target"], bool(volume.get("read_only"))
+        if not os.path.exists(real := resolve(self._root, target)):
+            target = real[len(self._root) :]  # crun does not create what a link leads to
         if volume.get("tmpfs"):
             return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
