@@ -188,16 +188,17 @@ class Setup:
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
 
-    def server_processes(self) -> list[int]:
-        """Process 1 and what descends from it, as the host numbers them."""
+    def processes_for_faketime(self) -> list[int]:
+        """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
         parents = {}
         for name in filter(str.isdecimal, os.listdir("/proc")):
             with contextlib.suppress(OSError, IndexError):
                 parents[int(name)] = int(_stat(int(name))[1])
         try:
-            pids = [_running(self.base)["init"][0]]
+            status = _running(self.base)
         except (OSError, KeyError):
             return []
+        pids = [] if status.get("lacks_faketime") else [status["init"][0]]
         for pid in pids:
             pids += [child for child, parent in parents.items() if parent == pid]
         return pids
@@ -296,7 +297,7 @@ def keep_mounts_private() -> None:
 
 
 def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False) -> int:
-    """Start a program of the host, without our libfaketime.  `streams` says what replaces its descriptors."""
+    """Start a program of the host.  `streams` says what replaces its descriptors."""
     pid = os.fork()
     if pid:
         return pid
@@ -390,6 +391,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
+        os.chmod(self._folder, 0o700)  # it gets copies of the image's setuid files
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
@@ -503,6 +505,8 @@ class Launcher:
     def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
         """The mount of a volume, which is created if it is not there: at the first start, and after a wipe."""
         target, read_only = volume["target"], bool(volume.get("read_only"))
+        if not os.path.exists(real := resolve(self._root, target)):
+            target = real[len(self._root) :]  # crun does not create what a link leads to
         if volume.get("tmpfs"):
             return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
@@ -543,16 +547,18 @@ class Launcher:
                 raise
 
     def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
-        """Give the container our libfaketime, if we have it and its C library can load it.  Returns the mounts."""
-        library, clock = os.environ.get("LD_PRELOAD", ""), os.environ.get("FAKETIME_TIMESTAMP_FILE")
-        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS) if clock else b""
-        if not (clock and libc and all(needed in libc for needed in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+        """Give the container our libfaketime, if a fault needs it and its C library can load it.  Returns the mounts."""
+        library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
+        if not (library and clock):
+            return []
+        libc = b"".join(read(self._root, path.format(os.uname().machine)) for path in LIBC_PATHS)
+        if not (libc and all(version in libc for version in re.findall(rb"GLIBC_2[\d.]+\0", read("/", library)))):
+            self._report(lacks_faketime=True)
             return []
         environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
         environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
-        semaphore, memory = _libc_getenv("FAKETIME_SHARED").split()
+        semaphore, memory = environment["FAKETIME_SHARED"].split()
         shared = [f"/dev/shm/sem.{semaphore[1:]}", f"/dev/shm{memory}"]
-        environment["FAKETIME_SHARED"] = f"{semaphore} {memory}"
         for path in shared:
             os.chmod(path, 0o666)  # an entrypoint may change its user
         folders = [os.path.dirname(clock)]
@@ -569,13 +575,6 @@ def _is_unused(folder: str) -> bool:
     """Whether it is as `mkdir` left it."""
     status = os.stat(folder)
     return (status.st_uid, status.st_gid, status.st_mode) == (0, 0, stat.S_IFDIR | 0o755) and not os.listdir(folder)
-
-
-def _libc_getenv(name: str) -> str:
-    """A variable that a library may have set since Python read them."""
-    getenv = ctypes.CDLL(None).getenv
-    getenv.restype = ctypes.c_char_p
-    return os.fsdecode(getenv(name.encode()) or b"")
 
 
 def run(base: str, argv: Sequence[str]) -> int:
