@@ -71,7 +71,7 @@ class Node:
         address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
             host puts the new one in its place in the server's own command and files.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
-        name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
+        name: Its DNS name, such as `n1.lab.internal`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
 
     host: str

@@ -1,11 +1,11 @@
 """The DNS resolver of a lab's host.  It runs in the host's process 1, listens on loopback, and never forwards.
 
 The model.  A name leads to hosts, and a host has one address.  The lab gives each host two names, `n1` and
-`n1.lab.test`.  A run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
+`n1.lab.internal`.  A run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
 
     records     {"names": {"etcd1": ["n1"], "etcd": ["n1", "n2"]}, "addresses": {"n2": "10.42.0.102"}}
     f3.fault    {"hosts": ["n2"], "answer": "stale", "addresses": {"n2": "10.42.0.2"}}
-    f3.met      {"n2.lab.test": 4}      how often the fault has met each name; the resolver writes this one
+    f3.met      {"n2.lab.internal": 4}      how often the fault has met each name; the resolver writes this one
 
 The rules:
 
@@ -35,7 +35,7 @@ ADDRESS, PORT = "127.0.0.11", 53
 """The address is that of Docker's resolver, which some images have in their configuration."""
 PROBE_ADDRESS = "127.0.0.12"
 FOLDER = "/run/onethrone-dns"
-DOMAIN = "lab.test"
+DOMAIN = "lab.internal"
 RECORDS, FAULT, MET = "records", ".fault", ".met"
 
 ANSWERS = ("timeout", "servfail", "nxdomain", "stale", "slow")

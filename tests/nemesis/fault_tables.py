@@ -51,7 +51,7 @@ def _params(params: Mapping[str, Param]) -> str:
 
 
 def _bounds(param: Param) -> str:
-    bounds = ", ".join(param.choices) if param.choices else "text" if param.text else f"{param.low:g} to {param.high:g}"
+    bounds = ", ".join(param.choices) or ("text" if param.text or param.target else f"{param.low:g} to {param.high:g}")
     return f"{param.doc} ({bounds}{', optional' if param.optional else ''})"
 
 

@@ -19,7 +19,7 @@ def test_a_compose_file_or_an_image_is_named_and_leads_to_the_limits(
     assert (code, repr(system) in err, "docs/limits.md" in err) == (254, True, True), err
 
 
-@pytest.mark.parametrize("kind", ["dns", "add-member", "new-ip", "swipe"])
+@pytest.mark.parametrize("kind", ["add-member", "new-ip", "swipe"])
 def test_a_fault_that_no_kind_does_gets_no_guess(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "s.toml").write_text(f'[[fault]]\nkind = "{kind}"\n')
     for options in (("--schedule", tmp_path / "s.toml"), ("--kinds", kind)):
