@@ -216,6 +216,8 @@ class RunOp(msgspec.Struct, dict=True):
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
+    assumptions: list[str] = []
+    """What the harness assumed about the system, one sentence each; for messages."""
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
     dirty_reads: bool = False
@@ -488,6 +490,8 @@ class Stopped(msgspec.Struct):
     """The end of its output.  First comes the line most likely to say why: that of a panic, or else the very last."""
     permitted_by: list[str] = []
     """The kinds of fault during which the system declares this exit to be its design."""
+    restarts: bool = False
+    """Whether its restart policy starts it again.  That explains nothing."""
 
     @property
     def signal_number(self) -> int | None:
@@ -608,8 +612,8 @@ class FaultOp(msgspec.Struct, gc=False):
     """Whether every host has counted 0 packets, syncs or lookups at the fault's stop."""
     asks: dict[str, list[str]] | None = msgspec.field(default=None, name="*asks")
     """Its effect `names`: by host, the hosts whose names are wrong for it."""
-    unasked: list[str] = msgspec.field(default_factory=list, name="*unasked")
-    """The hosts that have counted 0 lookups at the fault's stop."""
+    looked_up: dict[str, list[str]] | None = msgspec.field(default=None, name="*met")
+    """At its stop: by host, the names whose lookups it has met.  A host that does not say is missing."""
 
 
 class Stream(msgspec.Struct):
@@ -617,6 +621,17 @@ class Stream(msgspec.Struct):
 
     sent: Count | None = None
     received: Count | None = None
+
+
+class ServiceEnd(msgspec.Struct, omit_defaults=True):
+    """An entry of `End.services`."""
+
+    host: str = ""
+    exits: int = 0
+    """How often it exited by itself after the set-up."""
+    restarted: bool = False
+    last_line: str = ""
+    """Of the last of those exits: whether it was started again, and the line that is most likely to say why."""
 
 
 class End(msgspec.Struct):
@@ -629,6 +644,12 @@ class End(msgspec.Struct):
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
     latency: dict[str, Any] = {}
     """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
+    services: dict[str, ServiceEnd] = {}
+    """By name, what ran beside the servers (`checker.services`)."""
+    setup_s: Bound = 0
+    """How long servers ran before the time at which the history has their first reports."""
+    setup_exits: dict[str, int] = {}
+    """Host -> how often its server exited before it first joined, and was restarted.  The history leaves those out."""
 
 
 SORTED_TYPES: tuple[type, ...] = (

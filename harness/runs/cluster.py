@@ -17,7 +17,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness import UnusableHosts, joined
+from onethrone.checker.plural import plural
+from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import clock_permission, privileges, reachability
@@ -25,7 +26,7 @@ from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.interface import Hosts, PowerCommand
+from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCommand
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
@@ -34,6 +35,8 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.harness.systems.services import shared_volumes
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import Backend
 
 
@@ -55,6 +58,13 @@ class Cluster:
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
     book: AddressBook = field(default_factory=AddressBook)
+    services: tuple[str, ...] = ()
+    """The hosts that were added for `Profile.services`, in its order.  They have no capabilities: no fault hits them."""
+
+    @property
+    def servers(self) -> list[str]:
+        """The plan's own hosts."""
+        return [host for host in self.remotes if host not in self.services]
 
     @property
     def current_addresses(self) -> Mapping[str, tuple[str, ...]]:
@@ -74,10 +84,12 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
     two do not reach each other, a port is taken.
     """
     consent.check(plan.hosts)
-    spec = host_spec(plan.hosts)
+    own, spec = host_spec(plan.hosts), spec_with_services(plan)
+    services = spec.names[len(own.names) :]
     with contextlib.ExitStack() as stack:
         if spec.provisioned:
-            progress.log(f"making {spec.text}")
+            more = f", and {plural(len(services), 'more host')} for services" if services else ""
+            progress.log(f"making {own.text}{more}")
         hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
@@ -101,7 +113,29 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             for report in reports
         }
         capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
-        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep)
+        capabilities = {host: of_host for host, of_host in capabilities.items() if host not in services}
+        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep, services=services)
+
+
+def spec_with_services(plan: Plan) -> HostSpec:
+    """The plan's hosts, and then one for each service.  Raises UsageError if only a lab can do what they need."""
+    spec = host_spec(plan.hosts)
+    if plan.attach.enabled:
+        return spec
+    system = system_of(plan)
+    services = system.profile().services
+    if spec.scheme == "lab":
+        count = len(spec.names) + len(services)
+        return registry.parse(f"lab:{count}") if services else spec
+    needs = [f"a host for the service {service.startup.name}" for service in services]
+    needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
+    if needs:
+        raise UsageError(
+            f"only a lab that is made for the run has {join_names(list(dict.fromkeys(needs)))}",
+            where=spec.text,
+            remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
+        )
+    return spec
 
 
 def check_together(

@@ -21,7 +21,7 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_of
 from onethrone.harness.runs import programs, run_schedule
 from onethrone.harness.runs.attach import attach
-from onethrone.harness.runs.cluster import Cluster, connected
+from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
@@ -52,6 +52,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     Raises UsageError where a run would be refused for what is known by now.
     """
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
+    spec_with_services(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = locate_system(plan, directory, connect=not foreign)
     if fixed_schedule is not None:
@@ -70,6 +71,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
         lines.append(f"Left out: {left_out or over_limits}.")
     if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
+    lines += [f"Note: {line}." for line in system.profile().assumptions]
     lines += [f"The run cannot test {line}." for line in run_schedule.untestable(plan, system, ensemble).reasons]
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")
@@ -114,6 +116,9 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         yield f"{spec.text} is made on this machine, and removed at the end."
+    for service in () if plan.attach.enabled else system.profile().services:
+        what = f"the image {service.container.image}" if service.container else _one_line(service.argv)
+        yield f"One more host runs the service {service.startup.name}, which no fault hits: {what}"
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"

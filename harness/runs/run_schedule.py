@@ -21,11 +21,11 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
 from onethrone.harness.plan.checks import in_every_role
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, hosts_of_services, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.systems import mixed
+from onethrone.harness.systems import mixed, services
 from onethrone.harness.systems.interface import (
     Ensemble,
     System,
@@ -72,7 +72,9 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     """
     if not plan.nemesis.schedule:
         return None, ""
-    schedule = written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed)
+    schedule = written_schedule.load(
+        Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan)
+    )
     if plan.nemesis.repeat == "times":
         schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
     kinds = plan.nemesis.kinds or tuple(KINDS)
@@ -154,6 +156,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         if not server.data_dir:
             why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
             why = "a candidate has no data directory" if name in candidates else why
+            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        elif why := services.why_no_data_faults(server):
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
@@ -252,12 +256,14 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     candidates, names = len(system.profile().candidates), host_names(plan)
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
+        spared = ", ".join(service.startup.name for service in system.profile().services)
         raise UsageError(
             "\n".join(
                 f"{written_schedule.name_of(plan.nemesis.schedule)}: {wrong.fault}: {wrong.message}"
                 for wrong in mistakes
             ),
-            remedy=f"Leave these faults out, or aim them at another target, such as {others}.",
+            remedy=f"Leave these faults out, or aim them at another target, such as {others}."
+            + f" No fault can hit a service: {spared}." * bool(spared),
         )
 
 

@@ -35,9 +35,10 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import KnownLimit, LeaseTerms
+from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.systems.containers import Container
+from onethrone.harness.systems import container_on_host
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -198,6 +199,15 @@ BOOT_BOUND_S = 15.0
 """Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
 
 
+UNCACHED = LookupTimes(cache_s=0, negative_cache_s=0)
+"""The lookups of glibc and of Go's package `net`.  Neither remembers an answer."""
+
+
+def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
+    """The times that hold for all of these."""
+    return LookupTimes(*map(max, zip(*map(msgspec.structs.astuple, times), strict=True)))
+
+
 def run_length_s(claims: Iterable[PromiseClaim], detect_s: float) -> float:
     """Suggest a value for `Timing.run_s`, for a system whose bounds depend on its settings.
 
@@ -227,6 +237,8 @@ class Timing:
         restart_s: From a cold start of all servers until clients can write.  If it is not 0, storms include a cold
             start that one server misses.  That server then votes with a stale disk.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
+        lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
+            grow by that.  The default suits any common runtime; use `UNCACHED` for glibc and Go.
     """
 
     detect_s: float
@@ -235,6 +247,7 @@ class Timing:
     boot_bound_s: float = BOOT_BOUND_S
     restart_s: float = 0.0
     run_s: float = RUN_S
+    lookups: LookupTimes = field(default_factory=LookupTimes)
 
     @property
     def silence_s(self) -> float:
@@ -339,10 +352,14 @@ class Profile:
             is not evidence.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
-        systems: In a mixed ensemble, the title of each host's system.
+        systems: What runs on each host, if that differs: the title of its system, or its Compose service.
+        fixed_hosts: The number of hosts that it needs, if no other number will do.
+        assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
+        services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
+            than the plan names.  It is in no `Ensemble`, no promise covers it, and no fault hits it.
     """
 
     name: str
@@ -360,9 +377,12 @@ class Profile:
     complete_reports: bool = False
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
+    fixed_hosts: int = 0
+    assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
+    services: Sequence[ServerSpec] = ()
 
     @property
     def election(self) -> ElectionKind:
@@ -467,6 +487,7 @@ class Program:
         image: The reference of its image, or the absolute path of an archive of one.
         version: The release to fetch.  Empty for the one that is newest when it is first fetched.
         user: The user that runs it.
+        is_data: Whether it only has to be on the hosts, like the source of a volume.  It is on no search path.
     """
 
     name: str
@@ -477,6 +498,7 @@ class Program:
     version: str = ""
     user: str = "root"
     image: str = ""
+    is_data: bool = False
 
     @property
     def is_fetched(self) -> bool:
@@ -543,6 +565,25 @@ hosts search for them.  `(("became leader", "term"),)` is one line that contains
 
 
 @dataclass(frozen=True, kw_only=True)
+class Startup:
+    """When a server or a service starts.  The fields mean what they do in a Compose file.
+
+    Attributes:
+        name: What `depends_on` calls it.  Default: its host.
+        depends_on: By name, what must be true of other servers and services before its first start.  A restart waits
+            for nothing.
+        healthcheck: A command that runs on its host for as long as it does.  Default: the check of its container.
+        restart: Whether it is started again when it exits by itself: `no`, `always`, `unless-stopped`, `on-failure`, or
+            `on-failure:COUNT`.  Once the cluster has formed, a server's exit still breaks `no-crash`.
+    """
+
+    name: str = ""
+    depends_on: Mapping[str, Condition] = field(default_factory=dict)
+    healthcheck: HealthCheck | None = None
+    restart: str = "no"
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerSpec:
     """How the server on one host runs.  Paths are relative to `Node.directory`, and commands run on that host.
 
@@ -590,8 +631,14 @@ class ServerSpec:
         check_log: A command that prints in one line why the server's log is incomplete, such as a missing file, or
             nothing.  It runs when a start has failed, and at the end of a run.
         shell_commands: For a server that a file describes, its commands by their keys.  `--dry-run` shows them.
-        container: The container in which the server runs, if it does.
+        container: The container in which the server runs, if it does.  Its image and its volumes' sources join
+            `programs`.  Leave `Command.argv` empty to run the container's own entrypoint and command; anything else
+            replaces both.  `Command.env` is added to its variables, and `Command.cwd` must be `Node.directory`.  A
+            supervisor (`Command.takes_wrappers`) stays on the host, and starts the container itself.  All other
+            commands run on the host, too, and reach into the container with `containers.exec_command`.  With
+            `data_dir="container/data"`, faults hit its volumes and its writable layer.
         aliases: More DNS names of its host, such as those of a Compose service.  Several hosts may share one.
+        startup: What it waits for, and what restarts it.
     """
 
     identity: str
@@ -622,16 +669,24 @@ class ServerSpec:
     check_log: Sequence[str] = ()
     container: Container | None = None
     aliases: Sequence[str] = ()
+    startup: Startup = field(default_factory=Startup)
 
     @property
     def argv(self) -> list[str]:
         """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
-        return [*self.command.argv, *wrappers] if self.command.takes_wrappers else [*wrappers, *self.command.argv]
+        if self.command.takes_wrappers:
+            return [*self.command.argv, *wrappers]
+        launcher = container_on_host.launcher(self.command.cwd, "run") if self.container else []
+        return [*wrappers, *launcher, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:
         """`programs`, or else the program of `command`, unless that is one of `files` or every host has it."""
+        if container := self.container:
+            own = [Program(container.name, image=container.image)]
+            own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
+            return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
         if self.programs is not None:
             return self.programs
         name = self.command.argv[0] if self.command.argv else "sh"
@@ -647,7 +702,8 @@ class ServerSpec:
         Raises:
             UsageError: A file is not available, such as the program of a release.
         """
-        return {path: content() if callable(content) else content for path, content in self.files.items()}
+        files = {**self.files, **(self.container.files(self.command.env) if self.container else {})}
+        return {path: content() if callable(content) else content for path, content in files.items()}
 
 
 # ---- the system ------------------------------------------------------------------------------------------------------

@@ -370,7 +370,7 @@ class Kind:
         raise NotImplementedError
 
     def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
-        """The step between its start and its stop, if a resolved fault has one.  The arguments are as for `requests`."""
+        """The step between its start and its stop, if it has one.  The arguments are as for `requests`."""
         return None
 
     def size(self, params: Params) -> dict[str, float] | None:
@@ -481,7 +481,7 @@ class Kind:
 
     def describe_change(self, hosts: list[str]) -> str:
         """Like `describe`, for the step `change`."""
-        return "it changes"
+        return f"the {self.noun or self.name} of {join_names(hosts)} changes"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         """Say what the fault changed on one host, if its parameters leave that open.

@@ -37,6 +37,9 @@ RESOLV_CONF = "/etc/resolv.conf"
 PROGRAMS = "programs"
 """A link below `<lab>/hosts/<host>` to the controller's cache of programs, if it can have one."""
 
+SHARED, SHARED_AT = "shared", "/run/onethrone-shared"
+"""A folder below `<lab>` that all hosts can write to, and where they see it.  It holds the volumes that they share."""
+
 READY_DEADLINE_S = 30.0
 """It takes some 0.3 s for five hosts; the rest is for a machine under load."""
 
@@ -119,6 +122,7 @@ def _mount_host(host_dir: str) -> None:
     held += [(os.open(os.path.join(host_dir, "etc", name), os.O_PATH), f"/etc/{name}") for name in OWN_FILES]
     skeleton = os.open(os.path.join(host_dir, "var-lib"), os.O_PATH)
     state = os.open(os.path.join(host_dir, "state"), os.O_PATH)
+    shared = os.open(os.path.join(host_dir, "..", "..", SHARED), os.O_PATH)
     cache = os.path.join(host_dir, PROGRAMS)
     programs = os.open(cache, os.O_PATH) if os.path.isdir(cache) else None
 
@@ -134,6 +138,10 @@ def _mount_host(host_dir: str) -> None:
             linux.set_read_only(target, read_only=False, recursive=False)
         os.close(descriptor)
     os.close(skeleton)
+    os.mkdir(SHARED_AT)
+    linux.mount(f"/proc/self/fd/{shared}", SHARED_AT, None, linux.MS_BIND)
+    linux.set_read_only(SHARED_AT, read_only=False, recursive=False)
+    os.close(shared)
     if programs is not None:
         os.mkdir(linux.SHARED_PROGRAMS)
         linux.mount(f"/proc/self/fd/{programs}", linux.SHARED_PROGRAMS, None, linux.MS_BIND)

@@ -27,12 +27,13 @@ from msgspec import Meta
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.schema import LookupTimes
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Port
+from onethrone.harness.systems.interface import Ensemble, Port
 from onethrone.harness.systems.lease import acts, stores
-from onethrone.harness.systems.toml_system import commands_on_host, placeholders, programs, schema, sources
+from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.harness.systems.toml_system.tables import Patterns, PeersTable, Texts, claimed_s
 
 NO_STORE = stores.NONE
@@ -106,6 +107,8 @@ class LeaseFile(msgspec.Struct, frozen=True):
     """TCP ports on which the candidates reach each other."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] | None = None
     """Maximum seconds from the start of the candidates to the first act."""
+    lookups: LookupTimes = LookupTimes()
+    """How long the candidates wait for a silent resolver, and remember answers."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -143,6 +146,8 @@ def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Va
         programs=programs.decode(file.programs, path, problems),
         events=schema.decode_events(file.events, problems),
     )
+    if images.image_of(file.programs) and "user" not in document:
+        file = msgspec.structs.replace(file, user="")
     problems += [*_problems(file, document), *_contract_problems(file, document), *_claim_problems(file)]
     if isinstance(document.get("store"), str) and (problem := store_problem(file.store)):
         problems.append(Problem("", "store", problem))
@@ -156,7 +161,8 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
     yield from schema.null_characters({"": file, "probe": file.probe})
     yield from schema.name_problems(file.name)
     yield from schema.timeout_problems(file.shortest_timeouts, file.settings)
-    if isinstance(document.get("start", ""), str) and not file.start.strip():
+    yield from images.problems(file.programs, file.log_files)
+    if isinstance(document.get("start", ""), str) and not (file.start.strip() or images.image_of(file.programs)):
         yield Problem("", "start", "needs the command that runs a candidate, and ends with it")
     if problem := count_problem(file.store, file.stores):
         yield Problem("", "stores", problem)
@@ -239,7 +245,7 @@ def store_file(
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
     schema.copy(source, target, settings)
-    if store := store_file(toml.read(source, noun="system file"), source, settings):
+    if store := store_file(schema.document_of(source), source, settings):
         copied = _store_copy(target, store.name)
         copied.parent.mkdir(parents=True, exist_ok=True)
         version = {"version": store.version} if store.version else {}
@@ -256,11 +262,13 @@ def setting_in(value: object) -> str:
 
 
 def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
-    """The hosts of a system for which none are given, such as "lab:4".  Empty unless it has a store.
+    """The hosts of a system for which none are given, such as "lab:4".  Empty if any number will do.
 
     `changes` are settings, each KEY=VALUE.  Raises UsageError for an invalid file.
     """
-    if not registry.is_lease(path := notation.file_in(system)):
+    if registry.is_compose(path := notation.file_in(system)):
+        return f"lab:{registry.create(os.path.abspath(path), None, Ensemble({})).profile().fixed_hosts}"
+    if not registry.is_lease(path):
         return ""
     document = toml.read(Path(path), noun="system file")
     defaults = parse(document, Path(path)).settings

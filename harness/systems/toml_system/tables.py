@@ -25,7 +25,7 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
@@ -175,12 +175,40 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return DesignedExit(faults=self.faults, status=self.status, line=self.line)
 
 
+class AssumedTable(msgspec.Struct, frozen=True):
+    """What a first boot of a Compose file showed (`harness.systems.compose.known`).  Onethrone writes this table."""
+
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The settings of the built-in system that match the members' own, such as their timeouts."""
+    no_bounds: str = ""
+    """Why the bounds are unknown, if they are."""
+    no_clients: str = ""
+    """Why the built-in clients cannot be used, if they cannot."""
+    ports: tuple[Port, ...] = ()
+    """The ports on which the members reach each other."""
+    client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    """By member, the port for clients."""
+    group: str = ""
+    """In a system with many leaders, the group that is judged."""
+    events: Texts = ()
+    """The built-in system's events that the members' logs show."""
+    notes: Texts = ()
+    """What else you should know, such as another cluster in the file."""
+
+
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
     RENAMED: ClassVar = {"says": "patterns", "ask": "poll"}
 
     start: str = ""
+    compose: str = ""
+    """A Compose file, whose services take the place of `start` (`harness.systems.compose.system`)."""
+    members: Texts = ()
+    """Those of its services that vote, in the order of their hosts."""
+    system: str = ""
+    """The known system that they are, by the name of its log format."""
+    assumed: AssumedTable | None = None
     ready: str = ""
     """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
     init: str = ""
@@ -213,6 +241,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
     """Maximum seconds from a server's start until it is up."""
+    lookups: LookupTimes = LookupTimes()
+    """How long a server waits for a silent resolver, and remembers answers."""
     standing_leader: bool = True
     skew_clock: bool = False
     """False if the system elects a leader only for one job, such as a failover."""
