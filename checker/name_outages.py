@@ -58,7 +58,12 @@ class NameOutages:
         self._least_ns = min(bound_ns, NOTICED * cluster.run.detection_ns)
         self._since: dict[tuple[int, str], int] = {}
         """When each open outage began, by its majority and its server.  The server is "" if there is no leader."""
-        self.outages: list[Violation] = []
+        self._long: list[tuple[int, str, tuple[int, int]]] = []
+        """The same for those that are over, with their times."""
+
+    def outages(self) -> list[Violation]:
+        """Returns the outages, after the last op.  Only the end of a fault tells which names were looked up."""
+        return [outage for members, host, span in self._long for outage in self._outage(members, host, span)]
 
     def update(self, is_over: bool = False) -> None:
         """Call it after each op, and at the end of the history."""
@@ -67,9 +72,9 @@ class NameOutages:
             return
         current = [] if is_over or cluster.fault_state.phase == "end" else self._current()
         for (members, host), since in self._since.items():
-            is_long = cluster.now - since > self._least_ns
-            if is_long and (members, host) not in current and len(self.outages) < VIOLATIONS_MAX:
-                self.outages += self._outage(cluster.effects.hosts_in(members), host, since)
+            has_ended = cluster.now - since > self._least_ns and (members, host) not in current
+            if has_ended and len(self._long) < VIOLATIONS_MAX and self._outage(members, host, (since, cluster.now)):
+                self._long.append((members, host, (since, cluster.now)))
         self._since = {key: self._since.get(key, cluster.now) for key in current}
 
     def _current(self) -> list[tuple[int, str]]:
@@ -85,8 +90,8 @@ class NameOutages:
         followers = max(cluster.followers.values(), key=lambda hosts: (hosts & members).bit_count())
         return [(members, host) for host in effects.hosts_in(members & ~followers)]
 
-    def _outage(self, members: list[str], host: str, since: int) -> list[Violation]:
-        cluster, span = self._cluster, (since, self._cluster.now)
+    def _outage(self, majority: int, host: str, span: tuple[int, int]) -> list[Violation]:
+        cluster, members = self._cluster, self._cluster.effects.hosts_in(majority)
         faults, leader = cluster.fault_state.names.causes(members, *span), cluster.run.words.leader
         if not host:
             return name_outage("convergence", "no-leader", f"there was no {leader}", members, faults, span)
@@ -124,8 +129,10 @@ def _overlaps(outage: Violation, others: Iterable[Violation]) -> bool:
 
 
 def describe(outages: Sequence[Violation]) -> str:
-    """Returns a sentence on the worst of the `listed` outages; or nothing."""
+    """Returns a sentence on the worst of the `listed` outages, and one on the first exit; or nothing."""
     if not outages:
         return ""
-    more = f" (and {plural(len(outages) - 1, 'more outage')})" if len(outages) > 1 else ""
-    return f"Wrong names, not held against the system: at {seconds(outages[0].time):.1f} s, {outages[0].message}{more}."
+    shown = [outages[0], *[one for one in outages if one.code == "exit" != outages[0].code][:1]]
+    more = f" (and {plural(len(outages) - len(shown), 'more outage')})" if len(outages) > len(shown) else ""
+    events = ". Also, ".join(f"at {seconds(one.time):.1f} s, {one.message}" for one in shown)
+    return f"Wrong names, not held against the system: {events}{more}."

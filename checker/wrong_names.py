@@ -99,15 +99,17 @@ class WrongTime(NamedTuple):
         """Whether one of these hosts had a wrong name for one of them."""
         return any(asker in hosts and any(host in hosts for host in named) for asker, named in self.asks.items())
 
-    def fields(self) -> dict[str, Any]:
-        """Returns it as one of a violation's `faults`, with only the names that were looked up, if that is known."""
+    def fields(self, hosts: Collection[str]) -> dict[str, Any]:
+        """Returns it as one of a violation's `faults`, as far as it concerns these hosts and met lookups."""
+        asks = {asker: [host for host in named if host in hosts] for asker, named in self.asks.items()}
+        asks = {asker: named for asker, named in asks.items() if asker in hosts and named}
         lookups = msgspec.to_builtins(self.lookups) or {}
         lookups |= {"answer": CACHED} if self.is_cached else {}
-        met = {name for names in (self.looked_up or {}).values() for name in names}
+        met = {name for asker in asks for name in (self.looked_up or {}).get(asker, ())}
         if names := {name: host for name, host in lookups.get("names", {}).items() if name in met}:
             lookups["names"] = names
-        own = {"asked": dict(self.asks), "lookups": lookups}
-        return {"fault": self.fault, "f": self.f, "hosts": list(self.asks), "surely": False} | own
+        own = {"asked": asks, "lookups": lookups}
+        return {"fault": self.fault, "f": self.f, "hosts": list(asks), "surely": False} | own
 
 
 class WrongNames:
@@ -169,7 +171,7 @@ class WrongNames:
         by_fault: dict[str, dict[str, Any]] = {}
         for one in times:
             if one.concerns(hosts):
-                by_fault.setdefault(one.fault, one.fields())
+                by_fault.setdefault(one.fault, one.fields(hosts))
         return list(by_fault.values())
 
 

@@ -524,7 +524,7 @@ class Convergence:
         ]
         untested = "no healthy majority lasted long enough to elect a leader"
         result = self.result(self.apart, PROMISE.name, NO_LEADER, untested, stats, reasons)
-        result.name_outages = self.name_outages.outages
+        result.name_outages = self.name_outages.outages()
         return result
 
     def result(

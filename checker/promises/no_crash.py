@@ -87,8 +87,7 @@ class ExitRecord:
         self.unexplained: list[Exit] = []
         self.counts: Counter[str] = Counter()
         """The exits `by_design`, and those that are `explained` only because the server had not rejoined."""
-        self.name_outages: list[Violation] = []
-        """The exits that a server's own name may explain."""
+        self._misnamed: list[Op] = []
         self._groups = groups
         self._candidates = frozenset(cluster.run.candidates)
         self._hit = 0
@@ -173,14 +172,22 @@ class ExitRecord:
         elif len(self.unexplained) < EXITS_MAX:
             self.unexplained.append(Exit(op, fault_state.active_faults(), self._doubt(stopped)))
         if fault_state.names.is_watching and len(self.unexplained) == unexplained:
-            self._note_own_name(op, host, stopped)
+            self._note_own_name(op, stopped)
 
-    def _note_own_name(self, op: Op, host: str, stopped: Stopped) -> None:
+    def _note_own_name(self, op: Op, stopped: Stopped) -> None:
         is_ours = stopped.asked or stopped.how == "power" or stopped.is_sigkill or stopped.is_graceful
-        if not is_ours and len(self.name_outages) < VIOLATIONS_MAX:
-            faults = self.cluster.fault_state.names.causes([host], op.time - self.cluster.run.boot_ns, op.time)
-            what = f"{host} {stopped.describe()}"
-            self.name_outages += name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
+        if not is_ours and len(self._misnamed) < VIOLATIONS_MAX and self._name_outage(op):
+            self._misnamed.append(op)
+
+    def _name_outage(self, op: Op) -> list[Violation]:
+        host, cluster = str(op.process), self.cluster
+        faults = cluster.fault_state.names.causes([host], op.time - cluster.run.boot_ns, op.time)
+        what = f"{host} {op.value.describe()}" + "".join(f" ({line[:200]!r})" for line in op.value.last_lines[:1])
+        return name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
+
+    def name_outages(self) -> list[Violation]:
+        """Returns the exits that a server's own name may explain, after the last op."""
+        return [outage for op in self._misnamed for outage in self._name_outage(op)]
 
     def _merge(self, first: Op, again: Stopped) -> None:
         """A server may report its own exit before its host does.  Only the host knows whether we asked for it."""
@@ -244,7 +251,7 @@ def _judge(record: ExitRecord, facts: RunFacts) -> Result:
             violations.add(CRASH, one.message, [one.op.index], [_host(one)], one.faults, one.op.time, **numbers)
     stats = {"crashes": violations.count, **record.counts}
     result = violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
-    result.name_outages = record.name_outages
+    result.name_outages = record.name_outages()
     return result
 
 
