@@ -20,7 +20,7 @@ from onethrone.nemesis.kinds.interface import Request
 
 def has_resolvers(cluster: Cluster) -> bool:
     """Whether the hosts can know each other by name."""
-    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.remotes)
+    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.servers)
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
@@ -28,7 +28,7 @@ def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
     named = has_resolvers(cluster)
     return {
         host: Node(host, sid, cluster.addresses[host][0], directory, name_of(host) if named else "")
-        for sid, host in enumerate(cluster.remotes, 1)
+        for sid, host in enumerate(cluster.servers, 1)
     }
 
 
@@ -36,7 +36,7 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
     """The request that gives a host's resolver all names and addresses.  Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
-        own = filter(None, (server.hostname, *server.aliases))
+        own = filter(None, (server.hostname, *server.aliases, server.container and server.container.hostname))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
                 remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."
