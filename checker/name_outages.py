@@ -128,6 +128,12 @@ def _overlaps(outage: Violation, others: Iterable[Violation]) -> bool:
     return 2 * max(shared, default=0) > until - since
 
 
+def name_cause(outage: Violation) -> str:
+    """Names the fault of an outage so that those of many runs can be counted: "dns (timeout)"."""
+    fault = outage.faults[0]
+    return f"{fault['f']} ({fault['lookups'].get('answer', 'unknown')})"
+
+
 def describe(outages: Sequence[Violation]) -> str:
     """Returns a sentence on the worst of the `listed` outages, and one on the first exit; or nothing."""
     if not outages:

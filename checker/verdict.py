@@ -23,6 +23,7 @@ from onethrone.checker import (
     name_outages,
     services,
     summary,
+    wrong_names,
 )
 from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
@@ -140,6 +141,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return name_outages.listed(self.results)
 
     @property
+    def names_text(self) -> str:
+        """Sentences on the names that were wrong at the worst violation, and on `name_outages`; or nothing."""
+        causes = next((wrong_names.describe(violation.faults) for violation in self.worst_first), "")
+        return " ".join(filter(None, [causes and f"Meanwhile, {causes}.", name_outages.describe(self.name_outages)]))
+
+    @property
     def unconfirmed(self) -> list[Violation]:
         """The violations of a fast run that count only if they come back at the user's own settings."""
         return [violation for result in self.results for violation in result.unconfirmed]
@@ -149,7 +156,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """Sentences on known limits, names, untested promises and the speedup, for a page without `details`."""
         limit = summary.describe_known_limits(self.results, self.words)
         speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
-        names, untested = name_outages.describe(self.name_outages), summary.describe_untested(self.results)
+        names, untested = self.names_text, summary.describe_untested(self.results)
         return " ".join(filter(None, [limit and f"Also, {limit}.", names, untested, speed]))
 
     @property

@@ -230,7 +230,13 @@ class Clusters:
                 use.cluster.close()  # says why it has ended, unless the test has closed it
         use.raise_caught_violation()
         if run:
-            facts = (run.verdict.longest.sentence, run.verdict.untestable.sentence, run.verdict.fault_damage_text)
+            verdict = run.verdict
+            facts = (
+                verdict.names_text,
+                verdict.longest.sentence,
+                verdict.untestable.sentence,
+                verdict.fault_damage_text,
+            )
             held = " ".join(filter(None, ["No promise was violated.", *facts]))
             state.verdict = run.summary if run.valid is False or run.warnings else held
             use.violated = run.valid is False

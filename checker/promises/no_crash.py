@@ -184,7 +184,7 @@ class ExitRecord:
     def _name_outage(self, op: Op) -> list[Violation]:
         host, cluster = str(op.process), self.cluster
         faults = cluster.fault_state.names.causes([host], op.time - cluster.run.boot_ns, op.time)
-        what = f"{host} {op.value.describe()}" + "".join(f" ({line[:200]!r})" for line in op.value.last_lines[:1])
+        what = f"{host} {op.value.describe()}"
         return name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
 
     def name_outages(self) -> list[Violation]:

@@ -25,6 +25,7 @@ from onethrone.checker.catalog import legacy_name
 from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.name_outages import name_cause
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import DATA_FAULT, Valid
@@ -194,6 +195,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     suspected: Suspected = Suspected()
     known_limits: dict[str, RunsOfJob] = {}
     """Runs with an outage that a known limit covers, by the fault of the longest."""
+    name_outages: dict[str, RunsOfJob] = {}
+    """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
     damage: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one.  Earlier versions lack it."""
 
@@ -218,7 +221,9 @@ class Tally(msgspec.Struct, omit_defaults=True):
         outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
         known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
         listed = (self.limited, self.damaged, self.suspected, self.misses)
-        return " ".join(filter(None, [known, *(each.sentence for each in listed)]))
+        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.name_outages.items())]
+        names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
+        return " ".join(filter(None, [known, names, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
         for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
@@ -230,6 +235,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
         add_counts(self.known_limits, other.known_limits)
+        add_counts(self.name_outages, other.name_outages)
         for key, codes in other.damage.items():
             add_counts(self.damage.setdefault(key, {}), codes)
 
@@ -272,6 +278,7 @@ class JobOutcome(Tally):
         """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
         self.damaged = Damaged.of(verdict)
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
+        self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]
         self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
 

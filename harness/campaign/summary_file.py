@@ -91,6 +91,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
         **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),
         **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
+        **({"name_outages": system.counts.name_outages} if system.counts.name_outages else {}),
         **({"fault_damage": msgspec.structs.asdict(system.counts.damaged)} if system.counts.damaged.runs else {}),
     }
 

@@ -142,6 +142,7 @@ def render(verdict: Verdict, story: Callable[[Violation], Story] | None = None) 
         "Overlaps that no lease can prevent": verdict.limits,
         "Waits that missed only the bound of the divided timeouts": verdict.fast_misses,
         "Consequences of data faults": verdict.fault_damage,
+        "Outages under wrong names": verdict.name_outages,
     }.items():
         lines += ["", *_set_aside(title, cases)] if cases else []
     if verdict.reasons:

@@ -71,7 +71,7 @@ def _impact(fault: InjectedFault, until: int) -> Impact:
 
     on_hosts = hosts("down"), hosts("paused"), hosts(*SLOWING)
     asked = frozenset(fault.targets if _request(fault).get("do") == "step-down" else ())
-    return Impact(fault, fault.since, until, *on_hosts, asked, links("drops"), links("degraded"))
+    return Impact(fault, fault.since, until, *on_hosts, asked, links("drops"), links("degraded") | links("names"))
 
 
 def is_graceful(fault: InjectedFault) -> bool:

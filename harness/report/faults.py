@@ -52,7 +52,7 @@ def cut_off(fault: InjectedFault) -> str:
 def fault_name(fault: InjectedFault) -> str:
     """The kind of fault and its targets: `kill of n1`, `clock jump on n2`, `packet loss at n1 and n2`."""
     effect = KINDS[fault.kind].effect if fault.kind in KINDS else ""
-    preposition = {"degraded": "at", "clock": "on", "disk": "on"}.get(effect, "of")
+    preposition = {"degraded": "at", "clock": "on", "disk": "on", "names": "on"}.get(effect, "of")
     preposition = "on" if fault.parameters.get("corrupts") else preposition
     return fault_noun(fault) + (f" {preposition} {join_names(fault.targets)}" if fault.targets else "")
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.convergence_watch import PAST_BOUND, longest_wait_ns
+from onethrone.checker.wrong_names import allowance_ns
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
 
@@ -88,8 +89,10 @@ class PhaseTimer:
 
 
 def _longest_hold_s(history: Path) -> float:
-    """How long a fast run may hold its faults after a missed bound; 0 for any other run."""
-    run = run_of(history)
-    if run is None or run.fast_bounds is None:
+    """How long a run may wait after a wrong name, and a fast run hold its faults after a missed bound."""
+    if (run := run_of(history)) is None:
         return 0.0
-    return longest_wait_ns(run) / 1e9 + (3 * PAST_BOUND * run.lease.takeover_s if run.lease else 0.0)
+    names_s = allowance_ns(None, run.lookup_times) / 1e9
+    if run.fast_bounds is None:
+        return names_s
+    return names_s + longest_wait_ns(run) / 1e9 + (3 * PAST_BOUND * run.lease.takeover_s if run.lease else 0.0)
