@@ -78,7 +78,7 @@ FRAMES = Backend("frames", privilege="NET_RAW", builds_on="tbf", common=True, ne
 
 RESOLVER = Backend(
     "resolver",
-    test="test -d /run/onethrone-dns && getent hosts n1.lab.internal || { echo 'it is not a host of a lab' >&2; exit 1; }",
+    test="test -d /run/onethrone-dns && getent hosts n1.lab.internal || { echo 'not a host of a lab' >&2; exit 1; }",
     remedy="Use the hosts of a lab (--hosts lab:5).",
 )
 

@@ -20,7 +20,7 @@ from onethrone.nemesis.timeline import TimelineEntry
 
 VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 HOMES = {host: f"10.42.0.{host[1]}" for host in VIEW.servers}
-MOVED = {"n2": HostAnswer(True, {"from": "10.42.0.2", "to": "10.42.0.51", "names": {"n2.lab.test": "n2"}})}
+MOVED = {"n2": HostAnswer(True, {"from": "10.42.0.2", "to": "10.42.0.51", "names": {"n2.lab.internal": "n2"}})}
 
 
 def move(for_s: float | None = 5.0, **params: Any) -> Fault:

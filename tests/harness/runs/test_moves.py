@@ -102,7 +102,7 @@ class Movable:
         return self.hosts.sh(host, "hostname -I | cut -d' ' -f1")
 
     def look_up(self, name: str) -> set[str]:
-        return {self.hosts.sh(host, f"getent ahostsv4 {name}.lab.test").split()[0] for host in HOSTS}
+        return {self.hosts.sh(host, f"getent ahostsv4 {name}.lab.internal").split()[0] for host in HOSTS}
 
     def runs(self, host: str) -> bool:
         return self.hosts.ask(host, "status")["servers"]["server"]["pid"] is not None
@@ -269,5 +269,5 @@ def test_a_run_records_each_address_and_its_servers_find_each_other(tmp_path: Pa
     addresses = {op.process: op.value["address"] for op in ops if op.f == "address"}
     assert addresses == {"n1": "10.42.0.2", "n2": "10.42.0.1", "n3": "10.42.0.51"}
     [late] = [op.value for op in ops if op.type == "ok" and op.f == "new-address" and "began" in op.value][1:]
-    assert late["lookups"]["addresses"] == {"n3.lab.test": "10.42.0.3"}
+    assert late["lookups"]["addresses"] == {"n3.lab.internal": "10.42.0.3"}
     assert "from 10.42.0.3 to 10.42.0.51" in (latest_run(tmp_path) / "report.html").read_text()

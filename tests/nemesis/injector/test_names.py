@@ -10,7 +10,7 @@ from tests.support.injectors import Ensemble, ensemble, wait_for
 pytestmark = pytest.mark.lab
 
 RECORDS = {"names": {"Me": ["n1"], "db_2": ["n2"]}, "addresses": {"n1": "10.42.0.1", "n2": "10.42.0.2"}}
-BINDS_ITS_NAME = "import socket, time\nsocket.socket().bind(('me', 7000))\ntime.sleep(60)"
+BINDS_ITS_NAME = "import socket, time\nport = socket.create_server(('me', 7000))\ntime.sleep(60)"
 
 
 def address(hosts: Ensemble, name: str) -> str:
@@ -32,11 +32,13 @@ def test_a_fault_is_verified_by_lookups_that_it_does_not_count(one: Ensemble) ->
 
 def test_a_server_that_cannot_bind_its_own_name_is_started_again(one: Ensemble) -> None:
     one.ask("n1", "names", **RECORDS)
-    one.ask("n1", "dns", fault="f1", hosts=["n1"], answer="nxdomain")
     one.start("n1", BINDS_ITS_NAME)
+    one.ask("n1", "kill", fault="f2")
+    one.ask("n1", "dns", fault="f1", hosts=["n1"], answer="nxdomain")
+    one.ask("n1", "undo", fault="f2")
     wait_for(lambda: any(event["code"] == 1 for event in one.seen.named("n1", "stopped")), "it exits")
     one.ask("n1", "undo", fault="f1")
-    wait_for(lambda: one.ask("n1", "status")["servers"]["server"]["pid"], "it runs again")
+    wait_for(lambda: one.sh("n1", "ss -Hltn sport = :7000"), "it listens")
 
 
 def test_a_killed_injector_leaves_only_the_names_of_the_lab() -> None:
