@@ -19,8 +19,9 @@ from onethrone.nemesis.kinds.interface import Request
 
 
 def has_resolvers(cluster: Cluster) -> bool:
-    """Whether the hosts can know each other by name."""
-    return all(host in cluster.hosts_with(RESOLVER) and NAME.fullmatch(host) for host in cluster.servers)
+    """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
+    able = [host for host in cluster.hosts_with(RESOLVER) if ":" not in cluster.addresses[host][0]]
+    return all(host in able and NAME.fullmatch(host) for host in cluster.servers)
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
