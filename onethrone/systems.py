@@ -20,7 +20,7 @@ Example:
     ```
 """
 
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
 from onethrone.harness.systems.containers import HealthCheck
@@ -114,6 +114,7 @@ __all__ = [
     "KnownLimit",
     "LogFormat",
     "LogParser",
+    "LookupTimes",
     "MessageReader",
     "Node",
     "OperationFailed",

@@ -238,7 +238,7 @@ class Timing:
             start that one server misses.  That server then votes with a stale disk.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
         lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
-            grow by that.  The default suits any common runtime; use `UNCACHED` for glibc and Go.
+            grow by that.  The default suits any common runtime.  glibc and Go remember nothing.
     """
 
     detect_s: float

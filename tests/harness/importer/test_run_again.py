@@ -98,3 +98,23 @@ def test_the_test_of_the_walk_through_passes_only_with_the_fix(pre_vote: bool, t
     command = [sys.executable, "-m", "pytest", "-q"]
     process = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert ("1 passed" if pre_vote else "['deposed'") in process.stdout, process.stdout
+
+
+@pytest.mark.parametrize(
+    ("name", "system", "code", "got"),
+    [
+        ("dns-missing-names", "etcd", "left-out", '"no such name"'),
+        ("dns-silent-resolver", "etcd", "left-out", "no answer"),
+        ("dns-after-partition", "etcd", "left-out", "a server failure"),
+        ("dns-stale-swap", "etcd", "no-leader", "a stale address"),
+        ("dns-own-name", "zookeeper", "exit", '"no such name"'),
+    ],
+)
+def test_an_outage_under_a_wrong_name_is_reported_with_that_name(
+    name: str, system: str, code: str, got: str, tmp_path: Path
+) -> None:
+    run = onethrone.run(system, hosts="lab:3", schedule=ROOT / f"examples/schedules/{name}.toml", results=tmp_path)
+    assert run.valid, run.summary
+    assert code in [outage.code for outage in run.verdict.name_outages], run.summary
+    assert re.search(rf"got {got} for n\d\.lab\.test", run.summary), run.summary
+    assert "Wrong names, not held against the system" in run.report.read_text()
