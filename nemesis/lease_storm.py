@@ -174,8 +174,8 @@ def draw(
     _refuse_data_faults_on_small_store(roles)
     drawer = _Drawer(random.Random(f"lease {seed}"), roles, lease_s, limits)
     answers = name_rounds.affordable({} if roles.has_few_kinds else roles.allowances_s, duration_s)
-    pairings = name_rounds.LEASES if roles.stores else ()
-    paired = NameRounds(random.Random(f"names {seed}"), pairings, roles.allow, lease_s, storm.SETTLE_S, answers)
+    pairings = [one if roles.stores else one._replace(params={}) for one in name_rounds.LEASES]
+    paired = NameRounds(random.Random(f"names {seed}"), pairings, roles.allow, lease_s, OUTLASTING * lease_s, answers)
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
     warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)

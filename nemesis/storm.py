@@ -524,8 +524,11 @@ def _aimed(
 ) -> Round:
     """A round that aims at these pairs.  A fault of names lasts until the deposed leader is back."""
     states, faults, deposed_s = {pair.state for pair in chosen}, [], pairs.ELECTED_BY * detect_s
-    if states - {pairs.LEADER, pairs.FOLLOWER} or (deposers and any(pair.kind == name_rounds.DNS for pair in chosen)):
-        deposer = rng.choice([each for each in deposers if _restarts(each) or pairs.BOOTING not in states])
+    needs_restart = pairs.BOOTING in states or (
+        any(pair.kind == name_rounds.DNS for pair in chosen) and any(map(_restarts, deposers))
+    )
+    if needs_restart or states - {pairs.LEADER, pairs.FOLLOWER}:
+        deposer = rng.choice([each for each in deposers if _restarts(each) or not needs_restart])
         faults.append(_timed(rng, deposer._replace(low=1, high=1), pairs.ARMED_S, deposed_s))
     for pair in chosen:
         aim = pairs.aim(rng, pair, events, detect_s, deposed_s)

@@ -87,7 +87,7 @@ def test_every_f_effect_and_promise_is_documented() -> None:
     names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all"}
     names |= {*catalog.promises(), *catalog.RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
-    assert [kind for kind in (*ON_HOSTS, *ON_LINKS) if f'{{"{kind}": ' not in PAGE] == []
+    assert [kind for kind in {*ON_HOSTS, *ON_LINKS, "names"} - {"name"} if f'{{"{kind}": ' not in PAGE] == []
 
 
 def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.nemesis import lease_storm, storm
-from onethrone.nemesis.faults import BACKENDS, Draw, Fault, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, Fault, default_kinds
 from onethrone.nemesis.name_rounds import DNS, MOVE, NAME_KINDS
 from onethrone.nemesis.schedule import Schedule, mistakes
 
@@ -32,7 +32,7 @@ def of_names(schedule: Schedule) -> list[Fault]:
 def partners(schedule: Schedule, fault: Fault) -> Iterator[Fault]:
     for other in schedule.faults:
         overlaps = other.at_s < schedule.end_s(fault) and fault.at_s < schedule.end_s(other)
-        if overlaps and other.kind in ("kill", "stop", "pause", "partition", "refuse"):
+        if overlaps and other.kind != fault.kind and KINDS[other.kind].effect in ("down", "drops"):
             yield other
 
 
