@@ -136,9 +136,9 @@ def spec_with_services(plan: Plan) -> HostSpec:
         return spec
     system = system_of(plan)
     services = system.profile().services
-    if spec.scheme == "lab":
+    if registry.is_lab(spec):
         count = len(spec.names) + len(services)
-        return registry.parse(f"lab:{count}") if services else spec
+        return registry.parse(f"{spec.scheme}:{count}") if services else spec
     needs = [f"a host for the service {service.startup.name}" for service in services]
     needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
     if needs:
