@@ -20,6 +20,8 @@ from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import SEED_MAX, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.interface import ENDLESS_S
+from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, TARGETS
@@ -79,6 +81,8 @@ class LiveFaults:
                 where=f"{kind}: copy_at_s",
                 remedy="Leave it out, or write a schedule.",
             )
+        if for_s is None and params.get(LATE_S):  # the server starts at once, and has to in a repeat, too
+            params = {**params, LATE_S: ENDLESS_S}
         fault = Fault("f0", kind, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params))
         try:
             check(fault)

@@ -103,7 +103,7 @@ class NewAddress(OnServers):
     def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
         if not (late_s := fault.params.get(LATE_S)):
             return None
-        down_s = max(0.0, fault.for_s - late_s) if fault.for_s and fault.for_s < ENDLESS_S else 0.0
+        down_s = max(0.0, (fault.for_s or 0.0) - late_s)
         return Change(down_s, {host: {"do": "arrive", "fault": fault.id} for host in hosts}, [{"names": grudge}])
 
     def history_fields(self, params: Params) -> dict[str, Any]:

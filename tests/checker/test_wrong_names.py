@@ -207,3 +207,16 @@ def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
     (story := outage()).fault("f1", "new-address", [], 2, 3, moved=["n9"])
     with pytest.raises(HistoryError, match="moved: 'n9' is not a host"):
         story.check(tmp_path)
+
+
+@pytest.mark.parametrize("step", ["change", "stop"])
+def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
+    """It has not crashed, although it reports nothing for a while.  So the others' wait is held against them."""
+    story = outage(until=16)
+    story.drop("state", 3.0, "n1")
+    story.fault("f1", "new-address", [{"down": ["n1"]}], 2, 60 if step == "change" else 2.5)
+    for type, at in (("invoke", 2.5), ("ok", 2.52)) if step == "change" else ():
+        story.add("nemesis", type, "new-address", {"fault": "f1", "step": step, "effects": []}, at=at)
+    story.started("n1", 15.0)
+    story.state("n1", at=15.1)
+    assert story.check(tmp_path).broken == ["convergence"]

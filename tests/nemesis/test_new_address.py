@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.hosts.address_book import SPARES, AddressBook
+from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.nemesis.faults import Fault, When, resolve
@@ -109,3 +110,17 @@ def test_an_address_in_a_log_means_the_host_that_has_it_now() -> None:
     book.fresh(["n3"], HOMES)
     resolved = [names.resolve(f"10.42.0.{last}:7000", "n1") for last in (1, 2, 3, 51, 52)]
     assert resolved == ["idn2", "idn1", "idn3", "idn3", None]
+
+
+def test_a_simulated_server_is_not_reached_until_its_name_follows() -> None:
+    fault = Fault("f1", "new-address", 2.0, 8.0, "leader", params={"late_s": 7})
+    schedule = Schedule(
+        seed=1, servers=3, faults=(fault,), warm_up_s=1, majority_at_s=11, full_recovery_at_s=25, duration_s=40
+    )
+    run = simulate(1, schedule=schedule)
+    answers = {op.value["step"]: op for op in run.ops if op.f == "new-address" and op.type == "ok"}
+    [host] = answers["start"].value["moved"]
+    restart = max(op.time for op in run.ops if (op.process, op.f) == (host, "started"))
+    assert answers["start"].time < restart < answers["stop"].time - 6e9
+    assert answers["stop"].value["evidence"][host]["lookups"] > 0
+    assert run.verdict.valid is True
