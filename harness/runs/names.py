@@ -18,8 +18,10 @@ from onethrone.nemesis.kinds.interface import Request
 
 
 def has_resolvers(cluster: Cluster) -> bool:
-    """Whether the hosts can know each other by name."""
-    return cluster.resolves and all(map(NAME.fullmatch, cluster.remotes))
+    """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
+    return cluster.resolves and all(
+        NAME.fullmatch(host) and ":" not in own[0] for host, own in cluster.addresses.items()
+    )
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:

@@ -46,6 +46,8 @@ SHARED = "/run/onethrone-shared"
 """Holds the volumes that have a name.  All hosts of a lab see this folder (`harness.hosts.provision.lab_host`)."""
 FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
 """Docker's exit statuses for what did not start."""
+NOT_STARTED = "the container cannot be started: "
+"""Begins the line that says why."""
 HOST_VARIABLES = "ONETHRONE_HOST_VARIABLES"
 """The names of the variables that a shell on the host started with.  Those that it adds reach the container."""
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -57,42 +59,24 @@ PREDECESSOR_S = 20.0
 
 CAPABILITIES = [
     f"CAP_{name}"
-    for name in [
-        "AUDIT_WRITE",
-        "CHOWN",
-        "DAC_OVERRIDE",
-        "FOWNER",
-        "FSETID",
-        "KILL",
-        "NET_BIND_SERVICE",
-        "SETFCAP",
-        "SETGID",
-        "SETPCAP",
-        "SETUID",
-        "SYS_CHROOT",
-    ]
+    for name in "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID "
+    "SYS_CHROOT".split()
 ]
 """Docker's, without MKNOD and NET_RAW.  No cgroup guards the devices here, and a raw socket gets past a firewall."""
-REFUSED_CALLS = [
-    "add_key",
-    "bpf",
-    "io_uring_setup",
-    "keyctl",
-    "perf_event_open",
-    "request_key",
-    "syslog",
-    "userfaultfd",
+REFUSED_CALLS = "add_key bpf io_uring_setup keyctl perf_event_open request_key syslog unshare userfaultfd".split()
+SECCOMP_RULES: list[dict[str, Any]] = [
+    {"names": REFUSED_CALLS},
+    {"names": ["clone3"], "errnoRet": errno.ENOSYS},
+    {"names": ["clone"], "args": [{"index": 0, "value": 1 << 28, "valueTwo": 1 << 28, "op": "SCMP_CMP_MASKED_EQ"}]},
+    {"names": ["socket"], "args": [{"index": 0, "value": 40, "op": "SCMP_CMP_EQ"}]},
 ]
-"""Of the system calls that Docker refuses, those that need no capability."""
-MASKED = [
-    f"/proc/{name}"
-    for name in ["acpi", "asound", "kcore", "keys", "latency_stats", "sched_debug", "scsi", "timer_list"]
-]
-READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
+"""Of what Docker refuses, that which needs no capability.  The last two are CLONE_NEWUSER and AF_VSOCK."""
+MASKED = [f"/proc/{name}" for name in "acpi asound kcore keys latency_stats sched_debug scsi timer_list".split()]
+READ_ONLY = [f"/proc/{name}" for name in "bus fs irq sys sysrq-trigger".split()]
 LIBC_PATHS = ("/lib/{}-linux-gnu/libc.so.6", "/usr/lib/{}-linux-gnu/libc.so.6", "/lib64/libc.so.6", "/lib/libc.so.6")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
-_CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER, _AF_VSOCK = 0x20000, 4, 1 << 14, 1 << 19, 36, 40
+_CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
 
 
 class NotStarted(Exception):
@@ -207,10 +191,10 @@ class Setup:
         return [*(() if entrypoint in (None, [""]) else entrypoint), *(command or ())]
 
     def volumes(self) -> list[dict[str, Any]]:
-        """Its own and the image's, each after those that it lies in."""
+        """Its own and the image's."""
         of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
-        return [{**by_target[target], "target": target} for target in sorted(by_target) if target != "/"]
+        return [{**by_target[target], "target": target} for target in by_target if target != "/"]
 
     def processes_for_faketime(self) -> list[int]:
         """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
@@ -415,7 +399,7 @@ class Launcher:
 
     def _await_predecessor(self) -> None:
         os.makedirs(self._root, exist_ok=True)
-        os.chmod(self._folder, 0o700)  # it gets copies of the image's setuid files
+        os.chmod(self._folder, 0o700)  # a container can leave setuid programs in there
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
@@ -454,12 +438,9 @@ class Launcher:
         options = ["--log", f"file:{log}", "--log-format", "json"]
         if status := _wait(_spawn([*_crun(self._folder), *options, *arguments, "server"], self._streams)):
             with open(log, errors="replace") as lines:
-                messages = re.findall(r'"msg":"(.*?)","level"', lines.read())
-            message = messages[-1] if messages else f"crun ended with status {status}"
+                message = [f"crun ended with status {status}", *re.findall(r'"msg":"(.*?)","level"', lines.read())][-1]
             is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(
-                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
-            )
+            raise NotStarted(message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED)
 
     def _mount_root(self) -> None:
         os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
@@ -491,10 +472,6 @@ class Launcher:
                 **dict.fromkeys(("inheritable", "ambient"), low_ports),
             },
         }
-        refused: list[dict[str, Any]] = [
-            {"names": REFUSED_CALLS},
-            {"names": ["socket"], "args": [{"index": 0, "value": _AF_VSOCK, "op": "SCMP_CMP_EQ"}]},
-        ]
         linux = {
             "namespaces": [{"type": kind} for kind in ("mount", "pid", "uts", "ipc")],
             "maskedPaths": [*MASKED, "/sys/firmware"],
@@ -502,7 +479,7 @@ class Launcher:
             "seccomp": {
                 "defaultAction": "SCMP_ACT_ALLOW",
                 "flags": ["SECCOMP_FILTER_FLAG_SPEC_ALLOW"],
-                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in refused],
+                "syscalls": [{**rule, "action": "SCMP_ACT_ERRNO"} for rule in SECCOMP_RULES],
             },
         }
         return {
@@ -510,7 +487,7 @@ class Launcher:
             "root": {"path": self._root},
             "hostname": setup.hostname,
             "process": process,
-            "mounts": mounts,
+            "mounts": sorted(mounts, key=lambda mount: mount["destination"].count("/")),
             "linux": linux,
         }
 
@@ -531,6 +508,8 @@ class Launcher:
     def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
         """The mount of a volume, which is created if it is not there: at the first start, and after a wipe."""
         target, read_only = volume["target"], bool(volume.get("read_only"))
+        if not os.path.exists(real := resolve(self._root, target)):
+            target = real[len(self._root) :]  # crun does not create what a link leads to
         if volume.get("tmpfs"):
             return _file_system("tmpfs", target, "nodev", "mode=1777", "size=1g")
         source = volume.get("upload") and os.path.realpath(f"{self._setup.base}/programs/{volume['upload']}")
@@ -543,6 +522,9 @@ class Launcher:
         path = os.path.join(self._setup.base, shared or volume.get("host_path") or own)
         if not os.path.exists(path):
             self._create(path, source or resolve(self._root, target), volume.get("attributes"), user)
+        elif shared and "attributes" not in volume and _is_unused(path) and os.path.isdir(resolve(self._root, target)):
+            # The container that came first had nothing there.  Docker fills an empty volume from any image.
+            self._call("cp", "-a", "--no-preserve=xattr", "--", f"{resolve(self._root, target)}/.", path)
         return _bind(os.path.realpath(path), target, read_only=read_only)
 
     def _create(self, path: str, source: str, attributes: dict[str, list[int]] | None, user: dict[str, Any]) -> None:
@@ -592,6 +574,12 @@ class Launcher:
         ]
 
 
+def _is_unused(folder: str) -> bool:
+    """Whether it is as `mkdir` left it."""
+    status = os.stat(folder)
+    return (status.st_uid, status.st_gid, status.st_mode) == (0, 0, stat.S_IFDIR | 0o755) and not os.listdir(folder)
+
+
 def run(base: str, argv: Sequence[str]) -> int:
     """Start the container.  Rule 4."""
     os.umask(0o022)
@@ -599,7 +587,7 @@ def run(base: str, argv: Sequence[str]) -> int:
         return Launcher(Setup(base)).run(argv)
     except (NotStarted, OSError, ValueError, TypeError, AttributeError) as error:  # an image.json may hold anything
         status = error.status if isinstance(error, NotStarted) else FAILED
-        print(f"the container cannot be started: {error}", file=sys.stderr, flush=True)
+        print(f"{NOT_STARTED}{error}", file=sys.stderr, flush=True)
         if status == FAILED:
             os.makedirs(os.path.join(base, FOLDER), exist_ok=True)
             _save(os.path.join(base, FOLDER, "status.json"), {"failed": str(error)})

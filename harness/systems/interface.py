@@ -72,7 +72,7 @@ class Node:
         address: The address at which its peers reach it.  Empty before hosts exist.  After a `new-address` fault, the
             host puts the new one in its place in the server's own command and files.
         directory: The absolute path of its working directory on the host.  Empty before hosts exist.
-        name: Its DNS name, such as `n1.lab.test`.  Empty on hosts that have no resolver of ours: only a lab's do.
+        name: Its DNS name, such as `n1.lab.internal`.  Empty on hosts that have no resolver of ours: only a lab's do.
     """
 
     host: str
@@ -238,7 +238,7 @@ class Timing:
             start that one server misses.  That server then votes with a stale disk.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
         lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
-            grow by that.  The default suits any common runtime; use `UNCACHED` for glibc and Go.
+            grow by that.  The default suits any common runtime.  glibc and Go remember nothing.
     """
 
     detect_s: float
