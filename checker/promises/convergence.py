@@ -238,8 +238,7 @@ class Convergence:
         """Processes the next op; see `Checker.feed`."""
         cluster = self.cluster
         self.account.feed(op)
-        if cluster.fault_state.names.is_watching:
-            self.name_outages.update()
+        self.name_outages.update()
         if op.f != "state":
             self._note_intervention(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
@@ -525,7 +524,7 @@ class Convergence:
         ]
         untested = "no healthy majority lasted long enough to elect a leader"
         result = self.result(self.apart, PROMISE.name, NO_LEADER, untested, stats, reasons)
-        result.name_outages = self.name_outages.outages
+        result.name_outages = self.name_outages.outages()
         return result
 
     def result(

@@ -148,6 +148,18 @@ def test_only_its_own_name_explains_an_exit(
     assert ('n1 exited with status 14, when n1 got "no such name" for n1.lab' in verdict.summary) == explained
 
 
+@pytest.mark.parametrize(("name", "broken"), [("n1.lab", []), ("n2.lab", ["no-crash"])])
+def test_its_own_name_explains_an_exit_only_if_it_was_looked_up(name: str, broken: Any, tmp_path: Path) -> None:
+    misname(story := outage(until=4), {"n1": ALL}, 5, 10)
+    story.entries[-1][2].value["evidence"]["n1"]["looked_up"] = {name: 3}
+    story.add("n1", "info", "stopped", {"how": "exit", "code": 14}, at=8)
+    story.started("n1", at=9)
+    story.follow("n1", "n2", 2, at=11)
+    verdict = story.check(tmp_path)
+    assert verdict.broken == broken
+    assert f'n1 got "no such name" for {name} from dns f1' in verdict.summary
+
+
 @pytest.mark.parametrize(("asker", "valid"), [("n1", True), ("n2", "unknown")])
 def test_a_boot_may_wait_for_its_own_lookups(asker: str, valid: Any, tmp_path: Path) -> None:
     misname(story := outage(until=4), {asker: ["n3"]}, 5, 25, "timeout")
@@ -195,3 +207,16 @@ def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
     (story := outage()).fault("f1", "new-address", [], 2, 3, moved=["n9"])
     with pytest.raises(HistoryError, match="moved: 'n9' is not a host"):
         story.check(tmp_path)
+
+
+@pytest.mark.parametrize("step", ["change", "stop"])
+def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
+    """It has not crashed, although it reports nothing for a while.  So the others' wait is held against them."""
+    story = outage(until=16)
+    story.drop("state", 3.0, "n1")
+    story.fault("f1", "new-address", [{"down": ["n1"]}], 2, 60 if step == "change" else 2.5)
+    for type, at in (("invoke", 2.5), ("ok", 2.52)) if step == "change" else ():
+        story.add("nemesis", type, "new-address", {"fault": "f1", "step": step, "effects": []}, at=at)
+    story.started("n1", 15.0)
+    story.state("n1", at=15.1)
+    assert story.check(tmp_path).broken == ["convergence"]
