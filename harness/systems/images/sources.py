@@ -38,6 +38,7 @@ REFRESH_S = 10
 """The same for a tag whose last digest we know."""
 DOCKER_HUB_REFRESH_S = 3600
 """Seconds between two questions to Docker Hub about a tag.  It counts each as a pull, and a campaign has many runs."""
+_PODMAN_CONFIGS = ("~/.config/containers/storage.conf", "/etc/containers/storage.conf")
 
 Fetched = contextlib.AbstractContextManager[Tree]
 
@@ -59,7 +60,7 @@ def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "")
         raise UnavailableProgram(problem)
     if (name := reference.parse(image)) is None:
         return _from_archive(Path(image), machine)
-    for engine in _engines():
+    for engine in _engines(name):
         if image_id := _id_in_store(engine, image, machine):
             return _from_store(engine, image, image_id, machine)
     matches = (re.fullmatch(f"{re.escape(image)}@({reference.DIGEST})", pin) for pin in pins)
@@ -89,18 +90,24 @@ def _from_archive(path: Path, machine: str) -> Fetched:
     return _cached(str(path), "", request, lambda space, tree: unpacking.from_archive(space, path, machine, tree))
 
 
-def _engines() -> Iterator[str]:
-    """Those that may have a store.  podman would create one, and leave a process behind."""
-    if shutil.which("docker"):
-        yield "docker"
-    data = "/var/lib" if os.geteuid() == 0 else os.environ.get("XDG_DATA_HOME") or "~/.local/share"
-    signs = [
-        f"{data}/containers/storage",
-        "~/.config/containers/storage.conf",
-        os.environ.get("CONTAINERS_STORAGE_CONF", ""),
+def _engines(name: Reference) -> list[str]:
+    return [
+        engine
+        for engine in ("docker", "podman")
+        if shutil.which(engine) and (engine == "docker" or _podman_may_have(name))
     ]
-    if shutil.which("podman") and any(os.path.exists(os.path.expanduser(sign)) for sign in signs):
-        yield "podman"
+
+
+def _podman_may_have(name: Reference) -> bool:
+    """Any command of podman leaves locks behind, and without root a process.  So we first read its list of names."""
+    configs = (os.environ.get("CONTAINERS_STORAGE_CONF", ""), *map(os.path.expanduser, _PODMAN_CONFIGS))
+    if any(map(os.path.exists, configs)):  # then its store may be anywhere
+        return True
+    data = "/var/lib" if os.geteuid() == 0 else os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
+    word = f"/{name.repository.rpartition('/')[2]}".encode()
+    with contextlib.suppress(OSError):
+        return any(word in files.read(path) for path in Path(data).glob("containers/storage/*-images/images.json"))
+    return False
 
 
 def _id_in_store(engine: str, image: str, machine: str) -> str:

@@ -154,6 +154,14 @@ def test_a_killed_pull_leaves_no_process_and_the_next_one_clears_its_files(box: 
     assert in_cache(box, "building") == []
 
 
+@pytest.mark.compose
+def test_an_ordinary_user_gets_an_image_from_their_own_podman() -> None:
+    with sandbox(ordinary=True) as box:
+        output_of(box.start("podman", "load", "--input", archive(box, "mine", OWNED)))
+        (result,) = fetch(box, "mine")
+        assert box.as_root(f"cat {result['tree']}/rootfs/data/file") == "x"
+
+
 def test_a_user_without_enough_subordinate_ids_is_told_how_to_get_them() -> None:
     with sandbox(ordinary=True) as box:
         (result,) = fetch(box, archive(box, "large", [member("file", uid=70_000)]))
