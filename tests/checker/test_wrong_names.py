@@ -211,12 +211,14 @@ def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("step", ["change", "stop"])
 def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
-    """It has not crashed, although it reports nothing for a while.  So the others' wait is held against them."""
-    story = outage(until=16)
-    story.drop("state", 3.0, "n1")
-    story.fault("f1", "new-address", [{"down": ["n1"]}], 2, 60 if step == "change" else 2.5)
+    """So a server that then stays silent has exceeded the bound on booting.  It has not crashed."""
+    story = outage(until=5)
+    story.entries = [entry for entry in story.entries if entry[2].process != "n1" or entry[2].time < 2e9]
+    story.fault("f1", "new-address", [{"down": ["n1"]}], 2, 69 if step == "change" else 2.5)
     for type, at in (("invoke", 2.5), ("ok", 2.52)) if step == "change" else ():
         story.add("nemesis", type, "new-address", {"fault": "f1", "step": step, "effects": []}, at=at)
-    story.started("n1", 15.0)
-    story.state("n1", at=15.1)
-    assert story.check(tmp_path).broken == ["convergence"]
+    story.started("n1", 60.0)
+    story.follow("n1", "n2", 2, at=60.1)
+    verdict = story.check(tmp_path)
+    assert verdict.valid is not True
+    assert any("n1 ran for 57" in reason for reason in verdict.reasons)
