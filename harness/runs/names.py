@@ -14,14 +14,14 @@ from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.nemesis.injector.names import NAME
 from onethrone.nemesis.injector.resolver import name_of
-from onethrone.nemesis.kinds.backends import RESOLVER
 from onethrone.nemesis.kinds.interface import Request
 
 
 def has_resolvers(cluster: Cluster) -> bool:
     """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
-    able = [host for host in cluster.hosts_with(RESOLVER) if ":" not in cluster.addresses[host][0]]
-    return all(host in able and NAME.fullmatch(host) for host in cluster.servers)
+    return cluster.resolves and all(
+        NAME.fullmatch(host) and ":" not in own[0] for host, own in cluster.addresses.items()
+    )
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:

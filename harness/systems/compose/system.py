@@ -19,7 +19,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
@@ -32,7 +32,7 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.harness.systems import attached, notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
-from onethrone.harness.systems.compose import guess
+from onethrone.harness.systems.compose import guess, known
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
 from onethrone.harness.systems.containers import Container
@@ -61,7 +61,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "as_store"),
+    *("name", "boot_s", "settings", "shortest_timeouts"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -101,9 +101,12 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
     if 0 < len(file.members) < guess.MEMBERS_MIN:
         yield Problem("", "members", f"needs at least {guess.MEMBERS_MIN} services, or no failure can be tolerated")
-    known = [each.name for each in formats()] if file.system else []
-    if file.system and file.system not in known:
-        yield Problem("", "system", f"needs one of {', '.join(known)}, not {file.system!r}")
+    for key, value in file.assumed.settings.items() if file.assumed else ():
+        if type(value) not in (int, float) and key not in ("flags", "config"):  # others may name programs to fetch
+            yield Problem("assumed.settings", key, "needs a number")
+    names = [each.name for each in formats()] if file.system else []
+    if file.system and file.system not in names:
+        yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
 
 
 def members_of(file: SystemFile, project: Project) -> list[str]:
@@ -126,38 +129,37 @@ def needs_first_boot(file: SystemFile) -> bool:
     return file.assumed is None and bool(file.system or not file.sources("leads"))
 
 
+@cache
 def formats() -> list[LogFormat]:
     """The formats that can be recognized: those of `import`, and the logs of the catalog's other systems."""
-    known = list(registry.log_formats())
-    others = [name for name in registry.names() if registry.in_catalog(name) and all(name != one.name for one in known)]
-    return [*known, *map(registry.log_format, others)]
+    by_name = {each.name: each for each in registry.log_formats()}
+    others = [name for name in registry.names() if registry.in_catalog(name) and name not in by_name]
+    return [*by_name.values(), *map(registry.log_format, others)]
 
 
 def _with_catalog(document: Document, file: SystemFile) -> Document:
     """Rule 3: the document on top of its system's file in the catalog, if the members answer that file's poll."""
-    path = registry.file_of(file.system) if registry.in_catalog(file.system) else None
+    path = registry.file_of(file.system) if file.system in known.INSPECTORS else None
     if path is None or file.assumed is None or file.assumed.no_bounds:
         return document
     base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
-    commands = [base["poll"]["command"], base["clients"]["command"], base.get("step_down", "")]
-    base["programs"] = {name: base["programs"][name] for name in programs.used_by(base["programs"], base["start"], [])}
-    base["files"] = {
-        name: {"from": str(path.parent / entry["from"])}
-        for name, entry in base["files"].items()
-        if isinstance(entry, dict)
-    }
-    base["poll"]["command"], base["clients"]["command"], base["step_down"] = (
-        command and _ON_HOST + shlex.quote(command) for command in commands
-    )
-    base = {key: value for key, value in base.items() if key not in _OWN_START}
+    for table, key in ((base["poll"], "command"), (base["clients"], "command"), (base, "step_down")):
+        table[key] = _ON_HOST + shlex.quote(table[key]) if key in table else ""
+    scripts = {name: entry["from"] for name, entry in base["files"].items() if isinstance(entry, dict)}
     tables = {
-        key: base[key] | own for key, own in document.items() if key in ("claims", "files", "programs") and key in base
+        "files": {name: {"from": str(path.parent / source)} for name, source in scripts.items()},
+        "programs": programs.used_by(base["programs"], base["start"], []),
+        "claims": base["claims"],
+        "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
-    return base | document | tables
+    kept = {key: value for key, value in base.items() if key not in _OWN_START}
+    return kept | document | {key: table | document.get(key, {}) for key, table in tables.items()}
 
 
 class ComposeSystem(TomlSystem):
     """The services of a Compose file.  `given` are the keys that the system file has."""
+
+    names: MemberNames
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
         """Raises UsageError unless there is one host for each member."""
@@ -170,10 +172,10 @@ class ComposeSystem(TomlSystem):
                     "Leave out ", Option("hosts"), ", or give ", Option("hosts", f"lab:{len(members)}"), "."
                 ),
             )
-        super().__init__(file, ensemble)
         self._project, self._given, self._member_names = project, given, members
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
-        self.names: MemberNames = MemberNames(self.names, self._members)
+        self._create_names = partial(MemberNames, self._members)
+        super().__init__(file, ensemble)
         self._assumed = file.assumed or AssumedTable()
         self._format = registry.log_format(file.system) if file.system else None
         self._ensemble = Ensemble(ensemble.nodes)
@@ -187,7 +189,7 @@ class ComposeSystem(TomlSystem):
         problems: list[Problem] = []
         values = assumed.settings | ({"client_port": port} if port else {})
         settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
-        toml.refuse(self._file.name, problems)
+        toml.refuse(self._file.name, problems or toml.out_of_range(settings, "assumed.settings"))
         return registry.create(name, settings, self._ensemble)
 
     # ---- the profile -------------------------------------------------------------------------------------------------
@@ -266,6 +268,8 @@ class ComposeSystem(TomlSystem):
         file = self._file
         if "detect_s" in self._given:
             timing = replace(timing, detect_s=file.detect_s, detection_s=None)
+        if "lookups" in self._given:
+            timing = replace(timing, lookups=file.lookups)
         boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)
         return replace(timing, boot_bound_s=boot_s)
 
@@ -298,22 +302,20 @@ class ComposeSystem(TomlSystem):
         if (built_in := self._built_in(host)) is None:
             return server
         base, assumed = built_in.server(host), self._assumed
-        prepare = () if assumed.no_clients or file.clients else base.prepare
-        unsupported = {kind: why for kind, why in own.unsupported_faults.items() if kind != "clock"}
+        if not (assumed.no_clients or file.clients):
+            server = _with_commands_of(base, server, steps_down=file.system in known.STEP_DOWN_OPENLY)
+        port = assumed.status_ports.get(one.name)
+        status = port and (partial(known.STATUS[file.system], port) if file.system in known.STATUS else base.status)
+        skews = file.skew_clock or "skew_clock" not in self._given
         return replace(
             server,
             command=replace(own.command, clock=base.command.clock, clock_backend=base.command.clock_backend),
-            files={
-                **own.files,
-                **{path: text for path, text in base.files.items() if prepare and path.endswith(".py")},
-            },
-            prepare=prepare,
             client_port=assumed.client_ports.get(one.name, 0),
-            status=partial(self._status, host, base.status)
-            if base.status and one.name in assumed.client_ports
-            else None,
+            status=partial(self._status, host, status) if status else None,
             events={**{name: lines for name, lines in base.events.items() if name in assumed.events}, **own.events},
-            unsupported_faults=own.unsupported_faults if "skew_clock" in self._given else unsupported,
+            unsupported_faults={
+                kind: why for kind, why in own.unsupported_faults.items() if kind != "clock" or not skews
+            },
         )
 
     def _status(
@@ -330,3 +332,10 @@ class ComposeSystem(TomlSystem):
 
     def _container(self, host: str) -> Container:
         return self._members[host].container
+
+
+def _with_commands_of(base: ServerSpec, server: ServerSpec, *, steps_down: bool) -> ServerSpec:
+    """The server with the built-in system's commands that act as a client.  They run on the host, from its scripts."""
+    scripts = {path: content for path, content in base.files.items() if path.endswith(".py")}
+    step_down = server.step_down or (base.step_down if steps_down else ())
+    return replace(server, files={**server.files, **scripts}, prepare=base.prepare, step_down=step_down)
