@@ -9,7 +9,7 @@ campaign's later runs need no first boot.
 The rules:
 
 1.  The result is remembered in the user's cache, by the services' configuration and the digests of their images.
-2.  A cluster that elected nobody is not remembered.  It may have been slow, and the run will say what is wrong.
+2.  It is not remembered if the cluster elected nobody, or did not show all that its system can.  It may have been slow.
 3.  A dry run boots and fetches nothing.  It takes what was last remembered, or else a guess.
 """
 
@@ -61,6 +61,8 @@ QUIET_S = 30.0
 """Seconds without a new line of any service after which we stop waiting."""
 LATE_S = 20.0
 """Maximum seconds to wait for the services that have shown no role, once there is a leader."""
+AGAIN_S = 2.0
+"""Seconds before the servers are inspected once more."""
 PERIOD_S = 0.5
 """Seconds between two reads of the logs."""
 READ_BYTES_MAX = 1 << 20
@@ -83,7 +85,7 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     project = compose.project_of(file, path)
     if not compose.needs_first_boot(file):
         return path
-    compose.members_of(file, project)
+    members = compose.members_of(file, project)
     memory = user_dirs.cache() / "first-boots" / f"{_fingerprint(file, project)}.json"
     remembered = files.read_record(memory, _Remembered)
     if dry_run and remembered is None:
@@ -91,12 +93,19 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     with progress.as_current():
         digests = [] if dry_run else _digests(project)
     if remembered is None or not (dry_run or remembered.digests == digests):
-        keys, is_settled = _boot(file, path, project, progress)
+        hosts = HostsPlan(make=f"lab:{len(members)}")
+        plan = Plan(name=file.name, system=str(_written(path, file, None, resources)), hosts=hosts)
+        keys, is_final = _boot(plan, file, path, progress)
         remembered = _Remembered(digests, keys)
-        if is_settled:
+        if is_final:
             _remember(memory, remembered)
+    return _written(path, file, remembered.keys, resources)
+
+
+def _written(path: Path, file: SystemFile, keys: Recognized | None, resources: ExitStack) -> Path:
+    """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
     result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
-    result.write_bytes(document.completed(path, remembered.keys))
+    result.write_bytes(document.completed(path, keys))
     return result
 
 
@@ -131,11 +140,9 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 # ---- the boot --------------------------------------------------------------------------------------------------------
 
 
-def _boot(file: SystemFile, path: Path, project: Project, progress: Progress) -> tuple[Recognized, bool]:
-    """What the services show, and whether their cluster has elected."""
+def _boot(plan: Plan, file: SystemFile, path: Path, progress: Progress) -> tuple[Recognized, bool]:
+    """What the services show, and whether it may be remembered (rule 2)."""
     progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
-    members = compose.members_of(file, project)
-    plan = Plan(name=file.name, system=str(path), hosts=HostsPlan(make=f"lab:{len(members)}"))
     formats = [each for each in compose.formats() if file.system in ("", each.name)]
     with (
         progress.working("the first boot", at_most_s=ELECTION_S + plan.time.start_s),
@@ -147,7 +154,11 @@ def _boot(file: SystemFile, path: Path, project: Project, progress: Progress) ->
         tier = document.checked_tier(file, path, logs, failed)
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
-        return document.recognized(tier, logs, servers), tier.is_settled and not failed
+        keys = document.recognized(tier, logs, servers)
+        if keys.lacks_something:  # a server that has just joined may not have answered yet
+            time.sleep(AGAIN_S)
+            keys = document.recognized(tier, logs, servers)
+        return keys, tier.is_settled and not (failed or keys.lacks_something)
 
 
 @dataclasses.dataclass

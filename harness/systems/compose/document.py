@@ -35,6 +35,11 @@ class Recognized(msgspec.Struct, frozen=True):
     system: str
     assumed: AssumedTable
 
+    @property
+    def lacks_something(self) -> bool:
+        """Whether other servers of this system could have had bounds or clients that these have not."""
+        return self.system in known.INSPECTORS and bool(self.assumed.no_bounds or self.assumed.no_clients)
+
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None:
     """The tier that the file asks for, or else the best one.  None if the logs show none."""
