@@ -48,6 +48,7 @@ from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import (
     Inspection,
+    ServerSpec,
     System,
 )
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
@@ -377,11 +378,6 @@ class Deployment:
         snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
         if snapshots or host in self._cluster.hosts_with(SECCOMP):
             server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
-        if spec.state_files:
-            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
-            server["watch"] = spec.state_files.parse_changed is not None
-        if spec.data_dir:
-            server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
         if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
@@ -392,17 +388,27 @@ class Deployment:
             server["health"] = health
         if command.exits:
             server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
-        if spec.container:
-            server["container"] = f"{self._directory}/{container_on_host.FOLDER}"
-        if spec.container and spec.data_dir:
-            server["data"]["layers"] = container_on_host.layers(self._directory, spec.container.name)
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:
             server["clck"] = list(command.clck)
         if spec.step_down:
             server["step_down"] = release.with_programs(host, spec.step_down)
-        return server
+        return server | self._places(host, spec)
+
+    def _places(self, host: str, spec: ServerSpec) -> dict[str, Any]:
+        """The part of a definition that says where the server's files are."""
+        places: dict[str, Any] = {}
+        if spec.state_files:
+            places["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in spec.state_files.paths]
+            places["watch"] = spec.state_files.parse_changed is not None
+        if spec.data_dir:
+            places["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
+        if spec.container:
+            places["container"] = f"{self._directory}/{container_on_host.FOLDER}"
+        if spec.container and spec.data_dir:
+            places["data"]["layers"] = container_on_host.layers(self._directory, spec.container.name)
+        return places
 
     def _health(self, host: str, release: Release) -> dict[str, Any]:
         """The host's health check, as the injector takes it; empty if it has none."""

@@ -562,7 +562,7 @@ class Launcher:
                 raise
 
     def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
-        """Give the container our libfaketime, if a fault needs it and its C library can load it.  Returns the mounts."""
+        """Give the container our libfaketime, if a fault needs it and the image can load it.  Returns the mounts."""
         library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
         if not (library and clock):
             return []

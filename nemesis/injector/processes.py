@@ -49,6 +49,8 @@ Operation = Generator[float, None, dict[str, Any]]
 
 DEFAULT_STOP_S = 10.0
 """Seconds between SIGTERM and SIGKILL."""
+CONTAINER_END_S = 3.0
+"""The same for a container at the end of a run.  Without a handler, its process 1 ignores SIGTERM."""
 BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 """A crash loop is this many lives in a row, each shorter than this."""
 RESTART_MAX_S = 15.0
@@ -205,6 +207,9 @@ class ServerProcess:
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
         self.should_run = False
+        if self.definition.get("container"):
+            stop_s = min(self.definition.get("stop_s", DEFAULT_STOP_S), DEADLINES.scaled(CONTAINER_END_S))
+            self.definition = {**self.definition, "stop_s": stop_s}
         try:
             verified = yield from self.kill(how)
         except Refused:

@@ -212,15 +212,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
-    yield from images.problems(system.programs, system.log_files)
-    if "compose" in document:
-        yield from _compose_problems(system, document)
-    elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
-        yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
-    elif "start" not in document and not images.image_of(system.programs):
-        yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    elif isinstance(document.get("start"), str) and not system.start.strip():
-        yield Problem("", "start", "is empty; it needs the command that runs a server")
+    yield from _start_problems(system, document)
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
@@ -236,6 +228,18 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.join and not system.init:
         yield Problem("", "join", 'needs init, which runs first; if server 1 has nothing to do, write init = "true"')
     yield from _data_problems(system)
+
+
+def _start_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    yield from images.problems(system.programs, system.log_files)
+    if "compose" in document:
+        yield from _compose_problems(system, document)
+    elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
+        yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
+    elif "start" not in document and not images.image_of(system.programs):
+        yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
+    elif isinstance(document.get("start"), str) and not system.start.strip():
+        yield Problem("", "start", "is empty; it needs the command that runs a server")
 
 
 def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -17,6 +18,7 @@ from onethrone.nemesis.faults import KINDS
 from tests.harness.systems.containers import systems
 from tests.support import images
 from tests.support.lab_runs import faults, until
+from tests.support.paths import ROOT
 from tests.support.processes import wait_for_exit
 from tests.support.sandbox import NEEDS_ROOT, Sandbox, sandbox
 
@@ -108,6 +110,21 @@ def test_a_power_cut_takes_from_the_layer_what_was_not_synced(flags: str, loses:
     run = onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, settings=settings, results=tmp_path)
     assert "unmodeled" not in evidence(run.folder, "power-cut")
     assert bool(run.violations) is loses, run.summary
+
+
+def test_libfaketime_reaches_a_jvm_whose_entrypoint_changes_its_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The kill makes the other servers log while their clocks are a day ahead."""
+    jump = {"kind": "clock", "at": "1s", "for": "15s", "targets": "all", "change": "jump", "offset_ms": 86_400_000}
+    path = schedule(tmp_path, jump, {"kind": "kill", "at": "6s", "for": "2s", "targets": "leader"})
+    with images.registry() as served:
+        monkeypatch.setenv("ZOOKEEPER_IMAGE", served.push(images.zookeeper()))
+        run = onethrone.run(ROOT / "examples/compose/zookeeper/compose.yaml", schedule=path, results=tmp_path)
+    assert evidence(run.folder, "clock")["backend"] == "faketime"
+    for log in [next(run.folder.glob(f"**/{host}/server.log")) for host in ("n1", "n2", "n3")]:
+        assert len(set(re.findall(r"^\d{4}-\d\d-\d\d", log.read_text(), re.MULTILINE))) >= 2
+    assert run.violations == []
 
 
 # ---- candidates ------------------------------------------------------------------------------------------------------
