@@ -197,7 +197,7 @@ def describe(faults: Iterable[Mapping[str, Any]]) -> str:
 def _describe(fault: Mapping[str, Any]) -> str:
     lookups, hosts = fault["lookups"], {host for named in fault["asked"].values() for host in named}
     names = [name for name, host in lookups.get("names", {}).items() if host in hosts]
-    shown = [_with_address(name, lookups) for name in names] or [f"the name of {host}" for host in sorted(hosts)]
+    shown = [_with_address(name, lookups) for name in names] or sorted(hosts)
     if len(shown) > NAMED_MAX:
         shown[NAMED_MAX - 1 :] = [plural(len(shown) - NAMED_MAX + 1, "more name")]
     got = {

@@ -82,7 +82,7 @@ WINDOW_TRANSITIONS_MAX = 5_000
 _NO_PARAMETERS = {
     "size",
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
-    "trigger", "late_ms", "targets", "shape", "reason", "moved", "lookups",
+    "trigger", "late_ms", "targets", "shape", "reason", "moved",
 }  # fmt: skip
 
 

@@ -113,7 +113,11 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
         if 2 * (restored - election.since) > election.no_majority_ns:
             since = max(since, restored)
             delay = duration(restored - election.since)
-            yield StoryLine(restored, f"There is a healthy majority again, {delay} after the {words.leader} fell.")
+            line = StoryLine(restored, f"There is a healthy majority again, {delay} after the {words.leader} fell.")
+            if fault := stretches.names_right_at(restored):
+                text = f"{sentence(fault_clause(fault, begins=False), fault.hosts)} {line.text}"
+                line = line._replace(text=text, fault=fault.id)
+            yield line
     hosts = [election.winner.host] if election.winner else stretches.voters
     activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
     telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.length_ns]

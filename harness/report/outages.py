@@ -61,6 +61,11 @@ class Stretches:
         self._host_of = {server.sid: host for host, server in ensemble.items()}
         self.hosts, self.voters = list(timeline.transitions), timeline.voters
 
+    def names_right_at(self, time: int) -> InjectedFault | None:
+        """The fault of names that ended at this time, in ns, if one did."""
+        ended = (impact.fault for impact in self._faults.during(time, time) if impact.until == time)
+        return next((fault for fault in ended if "lookups" in fault.parameters), None)
+
     def activities(self, host: str, since: int, until: int) -> list[Activity]:
         """What a server mostly did from `since` to `until`, in the order in which it first did so."""
         alike: dict[tuple[object, ...], Activity] = {}
