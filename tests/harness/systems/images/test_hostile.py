@@ -122,6 +122,7 @@ def test_an_image_over_a_limit_is_refused_and_leaves_nothing(box: Sandbox) -> No
     assert in_cache(box, "trees") == in_cache(box, "building") == []
 
 
+@pytest.mark.compose
 def test_a_bomb_is_stopped_at_its_limit_and_on_a_small_disk(box: Sandbox) -> None:
     with images.registry(enter=box.enter) as registry:
         bomb = registry.push(Image("bomb", [images.zeros(16 << 30, OWNED)]))
@@ -137,6 +138,7 @@ def test_a_bomb_is_stopped_at_its_limit_and_on_a_small_disk(box: Sandbox) -> Non
             box.as_root(f"umount {cache}")
 
 
+@pytest.mark.compose
 def test_a_killed_pull_leaves_no_process_and_the_next_one_clears_its_files(box: Sandbox) -> None:
     with images.registry(enter=box.enter) as registry:
         bomb = registry.push(Image("bomb", [images.zeros(16 << 30, OWNED)]))
