@@ -30,7 +30,7 @@ HEAD = 400
 
 
 def _printable(text: str) -> str:
-    """Mask secrets, replace the surrogates of paths that are not UTF-8, and shorten lines, which may quote megabytes."""
+    """Mask secrets, replace surrogates (of paths that are not UTF-8), and shorten lines, which may quote megabytes."""
     lines = re.sub("[\ud800-\udfff]", "\ufffd", masked(text)).split("\n")
     return "\n".join(line if len(line) <= LINE_MAX else f"{line[:HEAD]} ... {line[-HEAD:]}" for line in lines)
 

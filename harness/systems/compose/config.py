@@ -1,4 +1,4 @@
-"""Lets Compose's own `config` read a file, so that anchors, `extends`, `include`, overrides and variables mean the same.
+"""Lets Compose's own `config` read a file, so that anchors, includes, overrides and variables mean the same.
 
 `config` needs no engine, and starts no provider.  We turn off what it would fetch: includes from git and registries.
 """

@@ -141,7 +141,9 @@ def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:
     commands = {"entrypoint": entry.entrypoint, "command": entry.command}
     commands["healthcheck"] = entry.healthcheck.test if entry.healthcheck else None
     yield from (f"{key} = {shlex.join(words)}" for key, words in commands.items() if words)
-    yield from (f"{key} = {value}" for key, value in (("user", entry.user), ("working_dir", entry.working_dir)) if value)
+    yield from (
+        f"{key} = {value}" for key, value in (("user", entry.user), ("working_dir", entry.working_dir)) if value
+    )
     yield from (f"environment {key} = {value}" for key, value in entry.environment.items())
     for _, mount, content in model.mounts_of(name):
         if content.file and content.file.replace("$$", "$") in header.mounts:

@@ -32,7 +32,7 @@ from onethrone.harness.systems.containers import Service
 
 INHERITED = "ONETHRONE_COMPOSE_SECRETS"
 """The variable in which a command hands secrets to its children: JSON, by the path of the original."""
-SECRET_BYTES_MAX = 64 << 10
+SECRET_BYTES_MAX = 16 << 10
 """Maximum size of a file of `secrets` that a variable can stand for."""
 _DNS_NAME = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 
@@ -65,7 +65,10 @@ def read(path: Path) -> Project:
         changed_ns = path.stat().st_mtime_ns
     except (OSError, ValueError) as error:
         raise UsageError(f"it cannot be read: {getattr(error, 'strerror', error)}", where=str(path)) from None
-    return _read(Path(os.path.abspath(path)), changed_ns, frozenset(os.environ.items()))
+    try:
+        return _read(Path(os.path.abspath(path)), changed_ns, frozenset(os.environ.items()))
+    except RecursionError:
+        raise UsageError("its values are nested too deeply", where=str(path)) from None
 
 
 def hand_down(project: Project) -> None:
@@ -109,7 +112,7 @@ def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
     masking.hide(hidden)
     whole = msgspec.convert(secrets.filled(document, separator.values), Model)
     trees = {
-        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), hidden)
+        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), path.parent, hidden)
         for name in whole.services
         for key, _, content in whole.mounts_of(name)
         if content.file

@@ -50,20 +50,25 @@ def refusal(source: str) -> str:
     return ""
 
 
-def small_tree(source: Path, secrets: Collection[str]) -> Tree | None:
-    """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker."""
+def small_tree(source: Path, project: Path, secrets: Collection[str]) -> Tree | None:
+    """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker.
+
+    `project` is the folder of the Compose file.  Outside of it, a file that is hidden or private may be a secret.
+    """
     if any(secret in str(source) for secret in secrets):
         return None
     if not os.path.lexists(source):
         return {".": File(stat.S_IFDIR | 0o777)}
-    if source.parent.name.startswith(".") or may_be_secret(source):
+    root, tree, room = Path(os.path.realpath(source)), Tree(), BYTES_MAX
+    way = os.path.relpath(root, project.resolve()).split("/")
+    is_outside = way[0] == ".."
+    if may_be_secret(source) or (is_outside and any(name.startswith(".") and name != ".." for name in way)):
         return None
-    root, tree, room = source.resolve(), Tree(), BYTES_MAX
     try:
         paths = [root, *itertools.islice(files.walk(root) if root.is_dir() else (), ENTRIES_MAX)]
         for path in paths:
             mode = path.lstat().st_mode
-            if len(paths) > ENTRIES_MAX or not _may_travel(path):
+            if len(paths) > ENTRIES_MAX or not _may_travel(path) or (is_outside and not mode & stat.S_IROTH):
                 return None
             content = b"" if stat.S_ISDIR(mode) else files.read(path, room)
             room -= len(content)

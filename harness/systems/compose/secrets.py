@@ -22,8 +22,13 @@ from typing import Any
 
 from onethrone.harness.common import masking
 
-_SECRET_NAME = re.compile(r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I)
-_SETTING_NAME = re.compile(r"(^|_)(name|version|tag|level|mode|state|timeout|interval|hosts?|dir|home|path)$|^pwd$", re.I)
+_SECRET_NAME = re.compile(
+    r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I
+)
+_SETTING_NAME = re.compile(
+    r"(^|_)(name|version|tag|level|mode|state|timeout|interval|ms|size|bytes|limit|count|hosts?|dir|home|path)$|^pwd$",
+    re.I,
+)
 _SWITCH = re.compile(r"true|false|yes|no|on|off|none|[01]?", re.I)
 _PLAIN_WORD = re.compile(
     r"v?\d{1,5}(ms|[smhkg]b?)?|https?|tcp|localhost|true|false|yes|no|on|off|new|existing|debug|info|warn|error"
@@ -34,8 +39,10 @@ _PLAIN_WORD = re.compile(
 _WORD = re.compile(r"[^\W_]+")
 _REFERENCE = re.compile(r"\$\$|\$\{?(\w+)")
 _PLACEHOLDER = re.compile(r"\$\$|\$\{(\w+)\}")
-_PLACES = ("image", "hostname", "domainname", "container_name", "networks", "volumes", "user", "working_dir")
-"""The keys that say where things run.  A run's history shows them."""
+_INNER = re.compile(r"^-*[\w.-]+=([^=].*)|://[^/:@]*:([^@]+)@")
+"""The value of an option, and the password in a URL.  A server may print that alone."""
+_PLACES = "image hostname domainname container_name links networks volumes tmpfs user working_dir restart stop_signal"
+"""The keys that say where and how things run.  A run's history shows them."""
 
 
 def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
@@ -50,7 +57,9 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
 def telling(values: Mapping[str, str], document: Any) -> list[str]:
     """The secrets that are worth masking.  The password `postgres` is in every line of that server's log anyway."""
     words = _words(document)
-    long = (value for value in values.values() if len(value.strip()) >= masking.CHARS_MIN)
+    inner = ["".join(groups) for value in values.values() for groups in _INNER.findall(value)]
+    every = [*values.values(), *(value for value in inner if not _is_known(value, words))]
+    long = (value for value in every if len(value.strip()) >= masking.CHARS_MIN)
     return [value for value in long if value not in words and not (value.isalpha() and _is_known(value, ()))]
 
 
@@ -98,7 +107,9 @@ class Separator:
         self.values: dict[str, str] = {}
         self._written, self._environment = written, variables
         self._words = _words(written) | {"CMD", "SHELL"}
-        places = _references([each.get(key) for each in written.get("services", {}).values() for key in _PLACES])
+        places = _references(
+            [each.get(key) for each in written.get("services", {}).values() for key in _PLACES.split()]
+        )
         self.variables: dict[str, str] = {}
         for name in filter(variables.__contains__, _references(written)):
             value = variables[name]
@@ -125,9 +136,10 @@ class Separator:
         written = self._written.get("services", {}).get(name, {})
         service = {key: self._replaced(value, written.get(key)) for key, value in resolved.items()}
         for key in {"command", "entrypoint"} & service.keys():
-            service[key] = [self._checked(f"{name}_{key}".upper(), text) for text in service[key]]
+            service[key] = [self._checked(f"{name}_{key}".upper(), text, written.get(key)) for text in service[key]]
         if test := service.get("healthcheck", {}).get("test"):
-            service["healthcheck"]["test"] = [self._checked(f"{name}_healthcheck".upper(), text) for text in test]
+            variable, check = f"{name}_healthcheck".upper(), written.get("healthcheck")
+            service["healthcheck"]["test"] = [self._checked(variable, text, check) for text in test]
         entries = written.get("environment") or {}
         if isinstance(entries, list):
             entries = {key: value if equals else None for key, equals, value in (e.partition("=") for e in entries)}
@@ -143,30 +155,46 @@ class Separator:
     def content(self, name: str, text: str) -> str:
         """The `content` of a config, with placeholders."""
         written = self._written.get("configs", {}).get(name, {}).get("content")
-        return self._checked(f"config_{name}".upper(), self._replaced(text, written))
+        return self._checked(f"config_{name}".upper(), self._replaced(text, written), written)
 
     def _variable(self, name: str, value: str, written: object) -> str:
         plain = filled(value, {})
         if written is None:
             is_safe = is_harmless(name, plain, self._words) and plain not in self.variables.values()
             return value if is_safe or _SWITCH.fullmatch(plain) else self._placeholder(name, plain)
-        return self._checked(name, self._replaced(value, written)) if _references(written) else value
+        return self._checked(name, self._replaced(value, written), written)
 
     def _replaced(self, resolved: Any, written: Any) -> Any:
         """Only what refers to a secret changes: a password may be a common word."""
-        names = {self.variables[name].replace("$", "$$"): name for name in _references(written) if name in self.variables}
+        names = {
+            self.variables[name].replace("$", "$$"): name for name in _references(written) if name in self.variables
+        }
         if not names:
             return resolved
         pattern = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))
         return map_strings(
-            resolved, lambda text: pattern.sub(lambda found: self._placeholder(names[found[0]], filled(found[0], {})), text)
+            resolved,
+            lambda text: pattern.sub(lambda found: self._placeholder(names[found[0]], filled(found[0], {})), text),
         )
 
-    def _checked(self, name: str, text: str) -> str:
+    def _checked(self, name: str, text: str, written: Any) -> str:
         """The text, unless a word in it came from outside in a way that we did not see.  Then all of it is a secret.
 
         An included file has a `.env` of its own, and Compose splits a command after it has filled in the variables.
         """
-        if _is_known(_PLACEHOLDER.sub(" ", text), self._words):
+        names = _references(written)
+        if written is not None and not names:
+            return text
+        parts = _words([written, *(self._environment.get(each) for each in names if each not in self.variables)])
+        words = _WORD.findall(_PLACEHOLDER.sub(" ", text))
+        if all(_is_known(word, self._words) or _is_joined(word, parts) for word in words):
             return text
         return self._placeholder(name, filled(text, self.values))
+
+
+def _is_joined(word: str, parts: Collection[str]) -> bool:
+    """Whether the word is made of these parts, as `-Xmx${HEAP}` makes `Xmx512m`."""
+    ends = {0}
+    for start in range(len(word)):
+        ends |= {start + len(part) for part in parts if start in ends and word.startswith(part, start)}
+    return len(word) in ends

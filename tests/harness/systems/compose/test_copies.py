@@ -25,11 +25,11 @@ external_links extra_hosts gpus group_add healthcheck hostname image init ipc is
 mac_address mem_limit mem_reservation mem_swappiness memswap_limit models network_mode networks.aliases
 networks.driver_opts networks.gw_priority networks.interface_name networks.ipv4_address networks.ipv6_address
 networks.link_local_ips networks.mac_address networks.priority oom_kill_disable oom_score_adj pid pids_limit platform
-ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after read_only restart runtime
-scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits
+ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after read_only restart
+runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits
 use_api_socket user userns_mode uts volumes.bind volumes.consistency volumes.image volumes.read_only volumes.source
-volumes.target volumes.tmpfs volumes.type volumes.volume.labels volumes.volume.nocopy volumes.volume.subpath volumes_from
-working_dir"""
+volumes.target volumes.tmpfs volumes.type volumes.volume.labels volumes.volume.nocopy volumes.volume.subpath
+volumes_from working_dir"""
 """Those of the Compose specification, as of July 2026."""
 
 
@@ -62,6 +62,8 @@ def bind(source: str) -> dict[str, Any]:
         ({"privileged": True}, {}, "service a: privileged"),
         ({"invented": 1}, {}, "service a: invented: Onethrone does not know this key"),
         ({"command": 5}, {}, "cannot use this value"),
+        ({"command": ["a\0"]}, {}, "null character"),
+        ({"scale": 500}, {}, "500 containers"),
         (bind("/"), {}, "system folders"),
         (bind("/srv/x"), {"/srv/x": {".": 0o40755, "../../out": 0o100644}}, "damaged"),
         (bind("/srv/x"), {"/srv/x": {".": 0o100644}}, "it is a link"),

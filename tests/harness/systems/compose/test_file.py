@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.common.masking import masked
 from onethrone.harness.systems.compose import copies, file
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.containers import File, HealthCheck, Volume
@@ -52,7 +53,7 @@ services:
     command: sh -c 'echo $$HOME ${UNSET_IN_TESTS}'
     entrypoint: []
     env_file: db.env
-    environment: [PASSED_PORT, NOT_PASSED]
+    environment: [PASSED_PORT, NOT_PASSED, "JVM=-Xmx${HEAP:-512m}"]
     container_name: primary
     hostname: pg
     domainname: example.test
@@ -102,7 +103,7 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         image="db:rc-seven",
         entrypoint=(),
         command=("sh", "-c", "echo $HOME "),
-        environment={"PEERS": "http://db:70", "PASSED_PORT": "81"},
+        environment={"PEERS": "http://db:70", "PASSED_PORT": "81", "JVM": "-Xmx512m"},
         user="5:6",
         working_dir="/srv",
         hostname="pg",
@@ -224,10 +225,8 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
         ("services: {a: {image: x, imag: y}}", "'imag' not allowed"),
         ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "It needs a value for UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),
-        ("services: {a: {image: x, scale: 500}}", "500 containers"),
         ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a has this name"),
-        ("services: {'..': {image: x}}", "cannot use this value"),
-        ('services: {a: {image: x, command: ["a\\0"]}}', "null character"),
+        pytest.param(f"x-deep: {'[' * 1100}{']' * 1100}\nservices: {{a: {{image: x}}}}", "too deeply", id="deep"),
         pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "there is no such file"),
         (
@@ -266,7 +265,7 @@ services:
     environment: [PASSED]
     secrets: [from_file, from_variable]
     configs: [inline]
-    volumes: ["./plain.conf:/plain.conf", "./leaky.conf:/leaky.conf", "./certs:/certs"]
+    volumes: ["./plain.conf:/plain.conf", "./leaky.conf:/leaky.conf", "./certs:/certs", "../private:/private"]
   b: {image: x, env_file: b.env}
 secrets: {from_file: {file: ./stored}, from_variable: {environment: HANDED}}
 configs: {inline: {content: "url=${INNOCENT}"}}
@@ -277,6 +276,7 @@ configs: {inline: {content: "url=${INNOCENT}"}}
     "stored": "s3cr3tseven\n",
     "more/included.yaml": "services: {c: {image: x, command: '--x=${INNER}'}}",
     "more/.env": "INNER=s3cr3teight",
+    "../private": "s3cr3televen",
     "plain.conf": "port 5",
     "leaky.conf": "password s3cr3tfive",
     "certs/server": "-----BEGIN PRIVATE KEY-----\ns3cr3tten",
@@ -286,7 +286,9 @@ configs: {inline: {content: "url=${INNOCENT}"}}
 def test_a_copy_has_no_secret_and_says_which_it_needs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PASSED", "s3cr3tnine")
     monkeypatch.setenv(file.INHERITED, "{}")
+    (tmp_path / "private").touch(0o600)
     project = read(tmp_path / "mine", SECRETS)
+    assert masked("it is s3cr3teight") == "it is ***********"
     assert project.services["a"].container.command == (
         *("postgres", "--url=db://me:s3cr3t$one@a", "--weak=postgres"),
         *("s3cr3ttwo", "s3cr3tthree"),
