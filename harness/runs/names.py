@@ -18,8 +18,10 @@ from onethrone.nemesis.kinds.interface import Request
 
 
 def has_resolvers(cluster: Cluster) -> bool:
-    """Whether the hosts can know each other by name."""
-    return cluster.resolves and all(map(NAME.fullmatch, cluster.remotes))
+    """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
+    return cluster.resolves and all(
+        NAME.fullmatch(host) and ":" not in own[0] for host, own in cluster.addresses.items()
+    )
 
 
 def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
@@ -35,7 +37,7 @@ def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
     """The request that gives a host's resolver all names and addresses.  Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
-        own = filter(None, (server.hostname, *server.aliases, server.container and server.container.hostname))
+        own = filter(None, (server.hostname, *server.aliases, server.container.hostname if server.container else ""))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
                 remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."

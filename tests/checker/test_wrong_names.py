@@ -207,3 +207,18 @@ def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
     (story := outage()).fault("f1", "new-address", [], 2, 3, moved=["n9"])
     with pytest.raises(HistoryError, match="moved: 'n9' is not a host"):
         story.check(tmp_path)
+
+
+@pytest.mark.parametrize("step", ["change", "stop"])
+def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
+    """So a server that then stays silent has exceeded the bound on booting.  It has not crashed."""
+    story = outage(until=5)
+    story.entries = [entry for entry in story.entries if entry[2].process != "n1" or entry[2].time < 2e9]
+    story.fault("f1", "new-address", [{"down": ["n1"]}], 2, 69 if step == "change" else 2.5)
+    for type, at in (("invoke", 2.5), ("ok", 2.52)) if step == "change" else ():
+        story.add("nemesis", type, "new-address", {"fault": "f1", "step": step, "effects": []}, at=at)
+    story.started("n1", 60.0)
+    story.follow("n1", "n2", 2, at=60.1)
+    verdict = story.check(tmp_path)
+    assert verdict.valid is not True
+    assert any("n1 ran for 57" in reason for reason in verdict.reasons)
