@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from onethrone.harness.common.masking import masked
+from onethrone.harness.masking import masked
 
 LINE_MAX = 1000
 """Maximum number of characters in a line of an error."""

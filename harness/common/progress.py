@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, TextIO
 
 from onethrone.harness import Text
 from onethrone.harness.common.embedding import is_embedded
-from onethrone.harness.common.masking import masked
 from onethrone.harness.common.terminal import plain, printable
+from onethrone.harness.masking import masked
 
 if TYPE_CHECKING:
     import rich.progress

@@ -21,7 +21,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, TextIO, cast
 
-from onethrone.harness.common.masking import masked
+from onethrone.harness.masking import masked
 
 _HARMLESS = "\n\t"
 """Characters that move the cursor, and do no harm."""

@@ -25,8 +25,7 @@ import msgspec
 
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
-from onethrone.harness import HarnessError, Message, Option
-from onethrone.harness.common import masking
+from onethrone.harness import HarnessError, Message, Option, masking
 from onethrone.harness.results import log_index
 
 NOTE_MAX = 2000

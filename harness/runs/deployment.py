@@ -26,8 +26,8 @@ from typing import Any
 
 from onethrone.checker import synonyms
 from onethrone.checker.schema import RunOp
-from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected
-from onethrone.harness.common import masking, signals
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected, masking
+from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
 from onethrone.harness.hosts.injector_client import ARCHIVE, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors

@@ -29,7 +29,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness.common import files, masking, signals, user_dirs
+from onethrone.harness import masking
+from onethrone.harness.common import files, signals, user_dirs
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.common.masking import Mask
+from onethrone.harness.masking import Mask
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose import secrets
 

@@ -22,8 +22,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.plural import join_with_and
-from onethrone.harness import UsageError
-from onethrone.harness.common import files, masking
+from onethrone.harness import UsageError, masking
+from onethrone.harness.common import files
 from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
 from onethrone.harness.systems.compose.copies import Copy, Header
 from onethrone.harness.systems.compose.keys import Finding, Rule

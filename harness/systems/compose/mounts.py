@@ -15,7 +15,7 @@ from pathlib import Path
 
 from onethrone.harness.common import files
 from onethrone.harness.systems.containers import File
-from onethrone.harness.systems.lease.needs import may_be_secret
+from onethrone.harness.systems.toml_system.sources import may_be_secret
 
 BYTES_MAX = 1 << 20
 ENTRIES_MAX = 100

@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from onethrone.harness.common import masking
+from onethrone.harness import masking
 
 _SECRET_NAME = re.compile(
     r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I

@@ -31,6 +31,7 @@ from onethrone.checker.schema import LookupTimes
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.interface import Ensemble, Port
 from onethrone.harness.systems.lease import acts, stores
 from onethrone.harness.systems.toml_system import commands_on_host, images, placeholders, programs, schema, sources
@@ -244,12 +245,23 @@ def store_file(
 
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
-    schema.copy(source, target, settings)
+    _copy_with_compose_file(source, target, settings)
     if store := store_file(schema.document_of(source), source, settings):
         copied = _store_copy(target, store.name)
         copied.parent.mkdir(parents=True, exist_ok=True)
         version = {"version": store.version} if store.version else {}
-        schema.copy(Path(store.name), copied, notation.settings_table(store.settings) | version)
+        _copy_with_compose_file(Path(store.name), copied, notation.settings_table(store.settings) | version)
+
+
+def _copy_with_compose_file(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None) -> None:
+    """The copy of a Compose file has no secrets (`compose.copies`).  Raises OSError and UsageError."""
+    if not notation.is_compose_file(source):
+        schema.copy(source, target, settings)
+    if compose := schema.compose_file_of(source, settings):
+        if not notation.is_compose_file(source):
+            target = sources.copy_path(target, sources.compose_name(schema.document_of(target), settings))
+            target.parent.mkdir(exist_ok=True)
+        compose_file.read(compose).copy.write(target)
 
 
 # ---- for the command line --------------------------------------------------------------------------------------------

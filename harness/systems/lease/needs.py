@@ -27,9 +27,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import files, provenance
+from onethrone.harness.common import provenance
 from onethrone.harness.systems import uploads
-from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.systems.toml_system.sources import JAVASCRIPT, may_be_secret, text_of
 
 PATHS_MAX = 200
 """Maximum number of files and folders that are found by rule 2."""
@@ -37,39 +37,13 @@ SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _ON_HOSTS = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|dev|proc|sys|run|var(?!/tmp))(/|\Z)")
 _SEPARATORS = re.compile(r"[=:,;<>|&()]")
-_JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
 _BESIDE_JAVASCRIPT = ("node_modules", "package.json")
 _BEFORE_A_FOLDER = ("-cp", "-classpath", "--class-path", "-I", "-C", "cd")
-_SECRET_NAME = re.compile(
-    r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|jks|keystore|keytab|tfvars|tfstate)$"
-    r"|secret|credential|passw(or)?d|token|api.?key|kubeconfig",
-    re.IGNORECASE,
-)
-_SOURCE_CODE = (".py", ".rb", ".sh", ".pl", ".php", ".lua", ".java", ".class", ".jar", *_JAVASCRIPT)
-_PRIVATE_KEY = re.compile(r"^-----BEGIN [A-Z ]*PRIVATE KEY|\"private_key\" *:|client-key-data *:", re.MULTILINE)
-
-
-def may_be_secret(path: Path) -> bool:
-    """A guess, from its name and from a private key in it.
-
-    >>> [may_be_secret(Path(name)) for name in (".env", "prod.env", "secrets", "token.txt", "tokens.py", "app.yaml")]
-    [True, True, True, True, False, False]
-    """
-    if path.suffix in _SOURCE_CODE:
-        return path.name.startswith(".")
-    return bool(_SECRET_NAME.search(path.name) or _PRIVATE_KEY.search(_text(path)))
 
 
 def is_script(path: Path) -> bool:
     """Whether it is a text that is small enough for `[files]`."""
-    return bool(_text(path))
-
-
-def _text(path: Path) -> str:
-    with contextlib.suppress(OSError, UnicodeDecodeError):
-        text = files.read(path, sources.BYTES_MAX).decode()
-        return "" if "\0" in text else text or "\n"
-    return ""
+    return bool(text_of(path))
 
 
 class Needs:
@@ -173,7 +147,7 @@ class Needs:
 
 def _mentioned(script: Path, root: Path) -> Iterator[Path]:
     """The files and folders that a script names, of those beside it and in the folder `root`."""
-    text = _text(script)
+    text = text_of(script)
     for folder in dict.fromkeys([script.parent, root]) if text else ():
         with contextlib.suppress(OSError):
             for path in sorted(folder.iterdir()):
@@ -189,7 +163,7 @@ def _is_mentioned(path: Path, suffix: str, text: str) -> bool:
         return False
     name, stem = re.escape(path.name), re.escape(path.name if is_folder else path.stem)
     forms = [rf"(?<![\w./-]){name}/\w", rf"\./{name}\b"] if is_folder else []
-    if is_folder or path.suffix in (suffix, ".json" if suffix in _JAVASCRIPT else ".py"):
+    if is_folder or path.suffix in (suffix, ".json" if suffix in JAVASCRIPT else ".py"):
         forms += [rf"\b(?:import|from|require\w*|use)\b[ \t(\"'./]+(?:\w+, *)*{stem}\b"]
     if not is_folder:
         forms += [rf"(?<![\w.-]){name}(?![\w-])" if path.suffix else rf"[/\"']{name}(?![\w.-])"]
@@ -198,6 +172,6 @@ def _is_mentioned(path: Path, suffix: str, text: str) -> bool:
 
 def _for_javascript(script: Path, root: Path) -> Iterator[Path]:
     """What Node.js looks for in the folders above a script."""
-    if script.suffix in _JAVASCRIPT:
+    if script.suffix in JAVASCRIPT:
         folders = [folder for folder in script.parents if folder.is_relative_to(root)]
         yield from (folder / name for folder in folders for name in _BESIDE_JAVASCRIPT if (folder / name).exists())

@@ -27,7 +27,6 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
-from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
@@ -184,19 +183,12 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
     """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
 
-    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.  A Compose file is copied without
-    its secrets (`compose.copies`), and may raise UsageError.
+    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.
     """
-    if is_compose_file(source):
-        compose_file.read(source).copy.write(target)
-        return
     original = toml.read(source, noun="system file")
     document = toml.upgrade(original, SystemFile, {})
-    if name := sources.compose_name(document, settings):
-        short = os.path.basename(name) if os.path.isabs(name) else name
-        document = document if short == name else document | {"compose": short}
-        sources.folder_of(target).mkdir(exist_ok=True)
-        compose_file.read(sources.find(source, name)).copy.write(sources.copy_path(target, short))
+    if os.path.isabs(name := sources.compose_name(document, settings)):  # its copy gets a short name
+        document = document | {"compose": os.path.basename(name)}
     sources.copy(sources.names(document, settings), source, target)
     programs.note_origin(document, source, target)
     if document == original:

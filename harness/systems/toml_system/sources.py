@@ -7,7 +7,9 @@ a run: otherwise a pack named `thing.files.zip` could replace the files of your 
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
 import shutil
 from collections.abc import Iterable, Mapping
 from pathlib import Path, PurePosixPath
@@ -21,6 +23,14 @@ from onethrone.harness.systems.toml_system import placeholders
 SUFFIX = ".files"
 BYTES_MAX = 1 << 20
 """Maximum size of one file.  Larger ones are programs."""
+JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
+_SECRET_NAME = re.compile(
+    r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|jks|keystore|keytab|tfvars|tfstate)$"
+    r"|secret|credential|passw(or)?d|token|api.?key|kubeconfig",
+    re.IGNORECASE,
+)
+_SOURCE_CODE = (".py", ".rb", ".sh", ".pl", ".php", ".lua", ".java", ".class", ".jar", *JAVASCRIPT)
+_PRIVATE_KEY = re.compile(r"^-----BEGIN [A-Z ]*PRIVATE KEY|\"private_key\" *:|client-key-data *:", re.MULTILINE)
 
 
 def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dict[str, str | Path]:
@@ -65,6 +75,25 @@ def is_below(name: str) -> bool:
     """Whether a path stays below the directory that it is relative to."""
     path = PurePosixPath(name)
     return bool(path.parts) and not path.is_absolute() and ".." not in path.parts and "\0" not in name
+
+
+def may_be_secret(path: Path) -> bool:
+    """A guess, from its name and from a private key in it.
+
+    >>> [may_be_secret(Path(name)) for name in (".env", "prod.env", "secrets", "token.txt", "tokens.py", "app.yaml")]
+    [True, True, True, True, False, False]
+    """
+    if path.suffix in _SOURCE_CODE:
+        return path.name.startswith(".")
+    return bool(_SECRET_NAME.search(path.name) or _PRIVATE_KEY.search(text_of(path)))
+
+
+def text_of(path: Path) -> str:
+    """The content of a small text file; empty for any other."""
+    with contextlib.suppress(OSError, UnicodeDecodeError):
+        text = files.read(path, BYTES_MAX).decode()
+        return "" if "\0" in text else text or "\n"
+    return ""
 
 
 def folder_of(system_file: Path) -> Path:

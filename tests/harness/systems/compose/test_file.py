@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.masking import masked
+from onethrone.harness.masking import masked
 from onethrone.harness.systems.compose import copies, file
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.containers import File, HealthCheck, Volume

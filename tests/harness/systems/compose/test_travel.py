@@ -197,6 +197,7 @@ def test_pysyncobj_in_an_image_is_invalid_and_is_shrunk_packed_and_run_again(
     assert "unique-leader" in {violation.promise for violation in check(again).violations}
     assert len(json.loads((again / "schedule.json").read_text())["faults"]) == 1
 
+    registry.push(images.python(), "app:nightly")  # the test follows the tag, so that it can see a fix
     (test,) = (tmp_path / "sent/test").glob("test_*.py")
     shutil.copytree(test.parent, tmp_path / "project")
     done = subprocess.run(

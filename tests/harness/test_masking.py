@@ -10,7 +10,7 @@ from urllib.parse import quote_plus
 
 import pytest
 
-from onethrone.harness.common.masking import Mask
+from onethrone.harness.masking import Mask
 
 SECRET = "zq1 'zq2' \"zq3\" <zq4é>"
 
