@@ -13,7 +13,7 @@ import tomli_w
 
 import onethrone
 from onethrone.checker.history import read
-from onethrone.errors import UsageError
+from onethrone.errors import HarnessError, UsageError
 from onethrone.nemesis.faults import KINDS
 from tests.harness.systems.containers import systems
 from tests.support import images
@@ -30,14 +30,14 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "stop": ({}, lambda seen: seen["gone"] and not seen["killed_after_stop"]),
     "host-kill": ({}, lambda seen: seen["gone"]),
     "pause": ({}, lambda seen: seen["states"] == ["T"]),
-    "freeze": ({}, lambda seen: seen),
+    "freeze": ({}, lambda seen: seen["status"] != "running"),
     "cpu-throttle": ({"percent": 10, "period_ms": 200}, lambda seen: len(seen["pids"]) == 2 and seen["ran_percent"]),
     "clock": ({"change": "jump", "offset_ms": 60_000}, lambda seen: seen["lead_ms"] > 59_000),
     "step-down": ({}, lambda seen: "etcdctl version" in seen["answer"]),
     "cut-clients": ({}, lambda seen: seen["ports"]),
     "disk-slow": ({"delay_ms": 100}, lambda seen: seen["syncs"] and seen["longest_ms"] >= 100),
     "disk-failing": ({}, lambda seen: seen["syncs"]),
-    "disk-full": ({}, lambda seen: "free_bytes" in seen),
+    "disk-full": ({}, lambda seen: seen["free_bytes"] == 0),
     "power-cut": ({}, lambda seen: "lost_bytes" in seen),
     "wipe": ({}, lambda seen: any(name.startswith("layer/var/lib/etcd/") for name in seen["files"])),
     "restore": ({}, lambda seen: seen["changed_files"]),
@@ -46,10 +46,14 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
     "rolling-upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
     "rolling-restart": ({}, lambda seen: seen["gone"]),
-    "cold-start": ({}, lambda seen: seen["gone"]),
-    "new-address": ({}, lambda seen: seen),
+    "cold-start": ({"start": "together"}, lambda seen: seen["gone"]),
+    "new-address": ({"address": "fresh"}, lambda seen: seen),
 }
-APART = {"full": ["disk-full"], "data": ["wipe", "restore", "truncate", "bitflip"], "releases": ["upgrade"]}
+APART = {
+    "full": ["disk-full"],
+    "data": ["wipe", "restore", "truncate", "bitflip"],
+    "releases": ["upgrade", "cold-start", "new-address"],
+}
 RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds in APART.values())], **APART}
 """Some kinds cannot be in one run."""
 REFUSED = ("host-clock", "disk-lying")
@@ -58,8 +62,8 @@ OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", 
 
 
 def evidence(run: Path, kind: str) -> Evidence:
-    """What the hosts verified at the start and the end of the faults of this kind."""
-    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)]
+    """What the hosts verified at the start and the end of the faults of this kind.  The first value counts."""
+    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)][::-1]
     return {key: value for op in ops for own in op.value.get("evidence", {}).values() for key, value in own.items()}
 
 
@@ -93,6 +97,24 @@ def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path:
     path = schedule(tmp_path, {"kind": kind, "at": "1s", "for": "1s", "targets": "leader", **params})
     with pytest.raises(UsageError, match=kind):
         onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("change", "error", "words"),
+    [
+        ({"Entrypoint": ["/nothing"]}, UsageError, "the image cannot run this.*/nothing"),
+        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "its container cannot be started"),
+    ],
+    ids=["theirs", "ours"],
+)
+def test_a_container_that_does_not_start_is_no_crash(
+    change: dict[str, Any], error: type[Exception], words: str, tmp_path: Path
+) -> None:
+    path = systems.toy(tmp_path)
+    path.write_text(systems.TOY[systems.TOY.index("ready =") :])
+    images.busybox().derive("toy", **change).archive(tmp_path / "toy.tar")
+    with pytest.raises(error, match=words):
+        onethrone.run(path, hosts="lab:3", results=tmp_path)
 
 
 def test_a_trigger_sees_the_containers_output(tmp_path: Path) -> None:
