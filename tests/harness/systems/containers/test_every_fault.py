@@ -192,12 +192,11 @@ lease_s, name, seen, seen_at, held_until = float(os.environ["ONETHRONE_LEASE_S"]
 
 def call(method, path, body=None):
     request = urllib.request.Request(url + path, body and json.dumps(body).encode(), headers, method=method)
-    return json.load(urllib.request.urlopen(request, timeout=1, context=ssl._create_unverified_context()))
+    return json.load(urllib.request.urlopen(request, timeout=2, context=ssl._create_unverified_context()))
 
 while True:
     try:
-        if seen is None:
-            seen = ""
+        if not call("GET", "?fieldSelector=metadata.name=" + name)["items"]:
             call("POST", "", {"metadata": {"name": name}, "spec": {}})
         lease, now = call("GET", "/" + name), time.monotonic()
         if lease["metadata"]["resourceVersion"] != seen:
@@ -207,7 +206,7 @@ while True:
             call("PUT", "/" + name, lease)
             held_until = now + lease_s / 2
     except OSError as error:
-        seen = seen or None
+        print(error)
     if time.monotonic() < held_until:
         print("ACT")
     time.sleep(0.3)
@@ -217,7 +216,7 @@ while True:
 def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path) -> None:
     image = images.python().derive("elector", {"/elector": ELECTOR}, Entrypoint=["/elector"], User="65532:65532")
     fault = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
-    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "22s"})
+    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "20s"})
     with images.registry() as served:
         candidate = f"{served.push(image)} my-lease"
         run = onethrone.run(store="kubernetes", candidate=candidate, lease_time_s=5, schedule=path, results=tmp_path)
