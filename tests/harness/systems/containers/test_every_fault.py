@@ -13,7 +13,7 @@ import tomli_w
 
 import onethrone
 from onethrone.checker.history import read
-from onethrone.errors import UsageError
+from onethrone.errors import HarnessError, UsageError
 from onethrone.nemesis.faults import KINDS
 from tests.harness.systems.containers import systems
 from tests.support import images
@@ -30,14 +30,14 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "stop": ({}, lambda seen: seen["gone"] and not seen["killed_after_stop"]),
     "host-kill": ({}, lambda seen: seen["gone"]),
     "pause": ({}, lambda seen: seen["states"] == ["T"]),
-    "freeze": ({}, lambda seen: seen),
+    "freeze": ({}, lambda seen: seen["status"] != "running"),
     "cpu-throttle": ({"percent": 10, "period_ms": 200}, lambda seen: len(seen["pids"]) == 2 and seen["ran_percent"]),
     "clock": ({"change": "jump", "offset_ms": 60_000}, lambda seen: seen["lead_ms"] > 59_000),
     "step-down": ({}, lambda seen: "etcdctl version" in seen["answer"]),
     "cut-clients": ({}, lambda seen: seen["ports"]),
     "disk-slow": ({"delay_ms": 100}, lambda seen: seen["syncs"] and seen["longest_ms"] >= 100),
     "disk-failing": ({}, lambda seen: seen["syncs"]),
-    "disk-full": ({}, lambda seen: "free_bytes" in seen),
+    "disk-full": ({}, lambda seen: seen["free_bytes"] == 0),
     "power-cut": ({}, lambda seen: "lost_bytes" in seen),
     "wipe": ({}, lambda seen: any(name.startswith("layer/var/lib/etcd/") for name in seen["files"])),
     "restore": ({}, lambda seen: seen["changed_files"]),
@@ -46,10 +46,14 @@ REACHED: dict[str, tuple[dict[str, Any], Callable[[Evidence], object]]] = {
     "upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
     "rolling-upgrade": ({"version": "2"}, lambda seen: seen["runs"].endswith("/rootfs")),
     "rolling-restart": ({}, lambda seen: seen["gone"]),
-    "cold-start": ({}, lambda seen: seen["gone"]),
-    "new-address": ({}, lambda seen: seen),
+    "cold-start": ({"start": "together"}, lambda seen: seen["gone"]),
+    "new-address": ({"address": "fresh"}, lambda seen: seen),
 }
-APART = {"full": ["disk-full"], "data": ["wipe", "restore", "truncate", "bitflip"], "releases": ["upgrade"]}
+APART = {
+    "full": ["disk-full"],
+    "data": ["wipe", "restore", "truncate", "bitflip"],
+    "releases": ["upgrade", "cold-start", "new-address"],
+}
 RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds in APART.values())], **APART}
 """Some kinds cannot be in one run."""
 REFUSED = ("host-clock", "disk-lying")
@@ -58,8 +62,8 @@ OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", 
 
 
 def evidence(run: Path, kind: str) -> Evidence:
-    """What the hosts verified at the start and the end of the faults of this kind."""
-    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)]
+    """What the hosts verified at the start and the end of the faults of this kind.  The first value counts."""
+    ops = [op for op in read(run) if (op.process, op.type, op.f) == ("nemesis", "ok", kind)][::-1]
     return {key: value for op in ops for own in op.value.get("evidence", {}).values() for key, value in own.items()}
 
 
@@ -93,6 +97,24 @@ def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path:
     path = schedule(tmp_path, {"kind": kind, "at": "1s", "for": "1s", "targets": "leader", **params})
     with pytest.raises(UsageError, match=kind):
         onethrone.run(systems.etcd(tmp_path), hosts="lab:3", schedule=path, results=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("change", "error", "words"),
+    [
+        ({"Entrypoint": ["/nothing"]}, UsageError, "the image cannot run this.*/nothing"),
+        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "its container cannot be started"),
+    ],
+    ids=["theirs", "ours"],
+)
+def test_a_container_that_does_not_start_is_no_crash(
+    change: dict[str, Any], error: type[Exception], words: str, tmp_path: Path
+) -> None:
+    path = systems.toy(tmp_path)
+    path.write_text(systems.TOY[systems.TOY.index("ready =") :])
+    images.busybox().derive("toy", **change).archive(tmp_path / "toy.tar")
+    with pytest.raises(error, match=words):
+        onethrone.run(path, hosts="lab:3", results=tmp_path)
 
 
 def test_a_trigger_sees_the_containers_output(tmp_path: Path) -> None:
@@ -170,12 +192,11 @@ lease_s, name, seen, seen_at, held_until = float(os.environ["ONETHRONE_LEASE_S"]
 
 def call(method, path, body=None):
     request = urllib.request.Request(url + path, body and json.dumps(body).encode(), headers, method=method)
-    return json.load(urllib.request.urlopen(request, timeout=1, context=ssl._create_unverified_context()))
+    return json.load(urllib.request.urlopen(request, timeout=2, context=ssl._create_unverified_context()))
 
 while True:
     try:
-        if seen is None:
-            seen = ""
+        if not call("GET", "?fieldSelector=metadata.name=" + name)["items"]:
             call("POST", "", {"metadata": {"name": name}, "spec": {}})
         lease, now = call("GET", "/" + name), time.monotonic()
         if lease["metadata"]["resourceVersion"] != seen:
@@ -185,7 +206,7 @@ while True:
             call("PUT", "/" + name, lease)
             held_until = now + lease_s / 2
     except OSError as error:
-        seen = seen or None
+        print(error)
     if time.monotonic() < held_until:
         print("ACT")
     time.sleep(0.3)
@@ -195,7 +216,7 @@ while True:
 def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path) -> None:
     image = images.python().derive("elector", {"/elector": ELECTOR}, Entrypoint=["/elector"], User="65532:65532")
     fault = {"kind": "kill", "at": "3s", "for": "15s", "targets": "leader"}
-    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "22s"})
+    path = schedule(tmp_path, fault, fault | {"kind": "pause", "at": "20s"})
     with images.registry() as served:
         candidate = f"{served.push(image)} my-lease"
         run = onethrone.run(store="kubernetes", candidate=candidate, lease_time_s=5, schedule=path, results=tmp_path)
