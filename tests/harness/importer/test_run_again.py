@@ -116,5 +116,5 @@ def test_an_outage_under_a_wrong_name_is_reported_with_that_name(
     run = onethrone.run(system, hosts="lab:3", schedule=ROOT / f"examples/schedules/{name}.toml", results=tmp_path)
     assert run.valid, run.summary
     assert code in [outage.code for outage in run.verdict.name_outages], run.summary
-    assert re.search(rf"got {got} for n\d\.lab\.test", run.summary), run.summary
+    assert re.search(rf"got {got} for n\d\.lab\.internal", run.summary), run.summary
     assert "Wrong names, not held against the system" in run.report.read_text()
