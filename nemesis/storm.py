@@ -492,13 +492,13 @@ def _triggered(rng: random.Random, fault: Fault, pace: Pace, probability: float,
 def _with_names(
     rng: random.Random, rounds: Iterator[Round], allowed: Collection[str], pace: Pace, duration_s: float
 ) -> Iterator[Round]:
-    """The rounds, and the paired ones of rule 14.  A fast run has no time to wait for lookups."""
+    """The rounds, and the paired ones of rule 14.  Lookups take no less time in a fast run, so it has fewer."""
     is_asked = sum(kind not in NAME_KINDS for kind in allowed) <= FEW_KINDS
-    answers = name_rounds.affordable({} if is_asked else pace.allowances_s, duration_s / pace.speedup)
+    answers = name_rounds.affordable({} if is_asked else pace.allowances_s, duration_s)
     paired = NameRounds(
         rng, name_rounds.SERVERS, lambda kind, _: kind in allowed, pace.detect_s, pace.settle_s, answers
     )
-    turns = itertools.cycle((True,) if is_asked else (False, True, False))
+    turns = itertools.cycle((True,) if is_asked else [turn == 1 for turn in range(round(3 * pace.speedup))])
     for round_ in rounds:
         if round_.burst and next(turns) and (faults := paired.next()):
             yield Round(faults, GAP * pace.detect_s, alone=True)

@@ -66,11 +66,11 @@ def test_the_first_round_is_drawn_as_without_names() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "speedup", "answers"),
-    [({}, 1, {"nxdomain", "servfail"}), ({}, 5, set()), ({"kinds": [DNS, MOVE, "kill"]}, 1, {*JVM, "move"})],
+    ("options", "answers"),
+    [({}, {"nxdomain", "servfail"}), ({"kinds": [DNS, MOVE, "kill"]}, {*JVM, "move"})],
 )
-def test_answers_that_cost_too_much_time_are_drawn_only_on_request(options: Any, speedup: int, answers: Any) -> None:
-    pace = storm.Pace(speedup=speedup, allowances_s=JVM)
+def test_answers_that_cost_too_much_time_are_drawn_only_on_request(options: Any, answers: Any) -> None:
+    pace = storm.Pace(allowances_s=JVM)
     faults = [fault for seed in SEEDS for fault in of_names(among_servers(seed, 45.0, pace=pace, **options))]
     assert {fault.params.get("answer", "move") for fault in faults} == answers
 
