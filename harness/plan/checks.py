@@ -17,8 +17,9 @@ from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
+from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import attach, custom, latency, speedup
-from onethrone.harness.plan.hosts import address_problems
+from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
@@ -111,7 +112,7 @@ def _compose_problems(plan: Plan) -> Iterator[Problem]:
         plan.hosts.systems and registry.is_compose(plan.system)
     ):
         yield Problem("hosts", "systems", "leave it out: a Compose file says itself what runs on each host")
-    if registry.is_compose(plan.system) and (plan.hosts.names or not plan.hosts.make.startswith("lab:")):
+    if registry.is_compose(plan.system) and not is_lab(host_spec(plan.hosts)):
         yield Problem("hosts", "", Message("a Compose file runs only in a lab; leave out ", Option("hosts")))
 
 

@@ -384,6 +384,8 @@ class Deployment:
             server["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
+        if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
+            server["stop_s"] = 0
         if spec.startup.restart != "no":
             server["restart"] = spec.startup.restart
         if health := self._health(host, release):
@@ -438,7 +440,7 @@ class Deployment:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
             answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
         services = [host for host in self._cluster.services if host not in self._unstarted]
-        answers |= self._injectors.send_all(dict.fromkeys(services, Request(do="stop", how="kill")), deadline_s)
+        answers |= self._injectors.send_all(dict.fromkeys(services, stop), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
@@ -556,7 +558,8 @@ class Deployment:
 
     def exec_error(self, host: str) -> str:
         """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
-        return next((line for line in reversed(self._last_lines(host)) if line.endswith(EXEC_ERRORS)), "")
+        lines = reversed(self._last_lines(host))
+        return next((line for line in lines if line.endswith(EXEC_ERRORS) or container_on_host.NOT_STARTED in line), "")
 
     def exit_reason(self, host: str) -> str:
         """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""

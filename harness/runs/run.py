@@ -362,9 +362,13 @@ class _Run:
             schedule.save(folder.schedule)
             whole = WithServices(system, cluster.services)
             with (
-                programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress) as ready,
+                programs.installed(
+                    cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress, plan.images or ()
+                ) as ready,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):
+                if pins := programs.pins(ready):
+                    save_plan(plan.replace(images=pins), folder)
                 releases.fetch(schedule.faults)
                 needed = dataclasses.replace(cluster, capabilities=capabilities, programs=ready)
                 with contextlib.closing(Recorder(folder.history)) as recorder:

@@ -36,7 +36,14 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import Timeout
-from onethrone.harness.systems.toml_system import claims, clients_on_host, commands_on_host, images, programs, steps_on_host
+from onethrone.harness.systems.toml_system import (
+    claims,
+    clients_on_host,
+    commands_on_host,
+    images,
+    programs,
+    steps_on_host,
+)
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.names import ServerNames
@@ -134,6 +141,7 @@ class TomlSystem:
     """The system that a file describes.  With `attached`, its servers are already running."""
 
     Settings: Any = None
+    _create_names: Callable[..., ServerNames] = ServerNames
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
@@ -144,7 +152,7 @@ class TomlSystem:
             host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
             for host in self._nodes
         }
-        self.names = ServerNames(self._nodes, configured, ensemble.found_names, ensemble.owners)
+        self.names = self._create_names(self._nodes, configured, ensemble.found_names, ensemble.owners)
 
     @property
     def polls(self) -> bool:
