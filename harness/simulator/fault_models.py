@@ -80,7 +80,7 @@ class FaultModel:
         """End the fault on the host, and call `done` with the evidence once it is undone."""
         raise NotImplementedError
 
-    def change(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+    def advance(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         """The same for the step in between, if the kind has one (`Kind.change`)."""
         raise NotImplementedError
 
@@ -487,7 +487,7 @@ class NewAddress(Kill):
             evidence["names"] = {name_of(name): name for name in resolved.hosts}
         super().inject(resolved, host, lambda killed: done(killed | evidence))
 
-    def change(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+    def advance(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         super().undo(resolved, host, done)
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:

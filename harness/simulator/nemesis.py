@@ -245,7 +245,7 @@ class SimulatedNemesis:
         if pending.send.step == START:
             model.inject(pending.send.resolved, host, done)
         elif pending.send.step == CHANGE:
-            model.change(pending.send.resolved, host, done)
+            model.advance(pending.send.resolved, host, done)
         else:
             model.undo(pending.send.resolved, host, done)
 
