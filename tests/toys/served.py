@@ -1,5 +1,7 @@
 """`Claimant` with services, and with an order of starts: `onethrone run --system tests.toys.served:Served`.
 
+Each of them waits for something else, or ends in another way:
+
     setup   a job, whose script is a setting
     store   waits for the job.  It is healthy once it listens, and exits with 3 when somebody connects
     n1      waits until the store is healthy.  Each of its restarts ends the store
