@@ -47,6 +47,11 @@ def is_local(spec: HostSpec) -> bool:
     return spec.provisioned and spec.scheme in _OURS
 
 
+def is_lab(spec: HostSpec) -> bool:
+    """Whether these hosts are made for the run, with resolvers of ours, and with a folder that they all share."""
+    return spec.scheme == "lab"
+
+
 @cache
 def provisioner(scheme: str) -> Provisioner:
     """The one instance of this scheme's provisioner.  UsageError when there is none, or it cannot be loaded."""
