@@ -76,7 +76,8 @@ def releases_of(program: Program) -> tuple[str, ...]:
         UsageError: The package does not exist, or its registry is out of reach.
     """
     if "{version}" in program.image:
-        return (uploads.list_releases if program.image.startswith("/") else images.list_releases)(program.image)
+        is_archive = program.image.startswith("/")
+        return uploads.list_releases(program.image) if is_archive else images.list_releases(program.image)
     for problem in problems(program):
         raise UnavailableProgram(problem, where=program.name)
     if program.conda:

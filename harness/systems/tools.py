@@ -59,7 +59,8 @@ def for_hosts(name: Name) -> Program:
 
 
 def _installed(name: Name) -> list[str]:
-    for first, *others in [[name], ["docker", "compose"]] if name == "docker-compose" else [[name]]:
+    for spelling in (name, "docker compose") if name == "docker-compose" else (name,):
+        first, *others = spelling.split()
         if (path := shutil.which(first)) and (name != "docker-compose" or _is_recent_compose([path, *others])):
             return [os.path.abspath(path), *others]
     return []

@@ -68,7 +68,11 @@ def test_only_loopback_may_use_plain_http() -> None:
 
 
 def test_the_paths_of_a_configuration_stay_below_the_root() -> None:
-    settings = {"WorkingDir": "../../x", "Volumes": {"/..": {}, "//a/../../b": {}, "c": {}}, "User": None}
+    settings: dict[str, object] = {
+        "WorkingDir": "../../x",
+        "Volumes": {"/..": {}, "//a/../../b": {}, "c": {}},
+        "User": None,
+    }
     image = config.decode(json.dumps({"config": settings}).encode(), DIGEST)
     assert image.config == config.Config(working_dir="/x", volumes={"/b": {}, "/c": {}})
 
