@@ -111,7 +111,7 @@ def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> 
     named += [(spec.startup.name, spec.startup) for spec in services]
     startups = dict(named)
     for name, startup in named:
-        if startups[name] is not startup or not _NAME.fullmatch(name):
+        if startups[name] is not startup or not (name in servers or _NAME.fullmatch(name)):
             remedy = "Give each server and service a name of its own, of letters, digits, and . - _"
             raise UsageError(f"{name!r} cannot name a server or a service here", remedy=remedy)
         if not _RESTART.fullmatch(startup.restart):

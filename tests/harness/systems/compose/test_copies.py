@@ -19,17 +19,17 @@ from tests.support.paths import HISTORIES, ROOT
 SERVICE_KEYS = """annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs
 container_name cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset
 credential_spec depends_on deploy.endpoint_mode deploy.labels deploy.mode deploy.placement deploy.replicas
-deploy.resources.limits deploy.resources.reservations deploy.restart_policy deploy.rollback_config deploy.update_config
-develop device_cgroup_rules devices dns dns_opt dns_search domainname entrypoint env_file environment expose extends
-external_links extra_hosts gpus group_add healthcheck hostname image init ipc isolation label_file labels links logging
-mac_address mem_limit mem_reservation mem_swappiness memswap_limit models network_mode networks.aliases
-networks.driver_opts networks.gw_priority networks.interface_name networks.ipv4_address networks.ipv6_address
-networks.link_local_ips networks.mac_address networks.priority oom_kill_disable oom_score_adj pid pids_limit platform
-ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after read_only restart
-runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits
-use_api_socket user userns_mode uts volumes.bind volumes.consistency volumes.image volumes.read_only volumes.source
-volumes.target volumes.tmpfs volumes.type volumes.volume.labels volumes.volume.nocopy volumes.volume.subpath
-volumes_from working_dir"""
+deploy.resources.limits deploy.resources.reservations deploy.restart_policy deploy.rollback_config
+deploy.update_config develop device_cgroup_rules devices dns dns_opt dns_search domainname entrypoint env_file
+environment expose extends external_links extra_hosts gpus group_add healthcheck hostname image init ipc isolation
+label_file labels links logging mac_address mem_limit mem_reservation mem_swappiness memswap_limit models network_mode
+networks.aliases networks.driver_opts networks.gw_priority networks.interface_name networks.ipv4_address
+networks.ipv6_address networks.link_local_ips networks.mac_address networks.priority oom_kill_disable oom_score_adj
+pid pids_limit platform ports post_start pre_start pre_stop privileged profiles provider pull_policy
+pull_refresh_after read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period
+stop_signal storage_opt sysctls tmpfs tty ulimits use_api_socket user userns_mode uts volumes.bind volumes.consistency
+volumes.image volumes.read_only volumes.source volumes.target volumes.tmpfs volumes.type volumes.volume.labels
+volumes.volume.nocopy volumes.volume.subpath volumes_from working_dir"""
 """Those of the Compose specification, as of July 2026."""
 
 
