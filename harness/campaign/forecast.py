@@ -27,12 +27,15 @@ from onethrone.harness.campaign import rotation
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
+from onethrone.harness.hosts.provision.registry import is_lab
+from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import BACKENDS, KINDS, default_kinds
+from onethrone.nemesis.kinds.backends import RESOLVER
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -139,6 +142,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
 
 def _uncommon(run: Plan, kinds: set[str]) -> list[str]:
     system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
+    usual_host |= {RESOLVER.name: ""} if is_lab(host_spec(run.hosts)) else {}
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system)
     return [kind for kind in run_schedule.impossible_kinds(system, capabilities) if kind in kinds]
 
