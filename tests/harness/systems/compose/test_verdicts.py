@@ -188,7 +188,7 @@ programs.pymongo = { pypi = "pymongo", version = "4.10.1" }
 def test_an_unknown_system_leads_to_a_file_to_fill_in(served: Registry) -> None:
     script = 'while sleep 1; do echo "boss is $$BOSS since round 1"; done'
     service = {"image": served.push(images.busybox()), "command": ["sh", "-c", script], "environment": {"BOSS": "b"}}
-    write(dict.fromkeys("abc", service))
+    write({name: service | {"hostname": name} for name in "abc"})
     result = run(KILL_ALL)
     assert (result.returncode, "system init --from compose.yaml" in result.stderr) == (254, True), result.stderr
     assert "a logs: boss is b since round 1" in result.stderr
