@@ -15,7 +15,7 @@ import onethrone
 from onethrone.checker.history import read
 from onethrone.errors import HarnessError, UsageError
 from onethrone.nemesis.faults import KINDS
-from tests.harness.systems.containers import systems
+from tests.harness.systems.images import systems
 from tests.support import images
 from tests.support.lab_runs import faults, until
 from tests.support.paths import ROOT
@@ -266,7 +266,7 @@ def test_without_root_nothing_is_left_after_kill_9(victim: str) -> None:
 @NEEDS_ROOT
 def test_a_lab_that_stays_up_keeps_no_container_after_kill_9() -> None:
     with sandbox(ordinary=True) as machine:
-        machine.onethrone("hosts", "up", "lab:3", "--dir", "lab")
+        machine.onethrone("hosts", "up", "--hosts", "lab:3", "--dir", "lab")
         hosts = ("-F", machine.home / "lab/ssh_config", "--hosts", "n1,n2,n3")
         for victim in ("import main", "pyz serve"):  # the controller; the injectors with their watchdogs
             kill(machine, victim, start_and_pause(machine, *hosts, "--yes-i-own-these-hosts"))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from tests.harness.systems.containers import systems
+from tests.harness.systems.images import systems
 
 pytestmark = [pytest.mark.containers, pytest.mark.lab]
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems.containers import Container, Volume
-from tests.harness.systems.containers.launching import DEADLINE_S, Installed, install
+from tests.harness.systems.images.launching import DEADLINE_S, Installed, install
 from tests.support import images
 from tests.support.lab_runs import until
 from tests.support.sandbox import NEEDS_ROOT
