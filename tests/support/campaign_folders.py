@@ -115,7 +115,8 @@ def run_of_twin(target: str, *codes: str) -> tuple[str, JobOutcome]:
     system = target.removesuffix("-fast")
     outcome = failing(*codes, system=system) if codes else JobOutcome(valid=1)
     outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
-    outcome.coverage = Coverage({kind: {"leader": 1} for kind in default_kinds()[:-2]}, {"disk-slow": 1}, epochs=12)
+    met = [kind for kind in default_kinds() if kind not in ("disk-slow", "cpu-throttle")]
+    outcome.coverage = Coverage({kind: {"leader": 1} for kind in met}, {"disk-slow": 1}, epochs=12)
     outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
     outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)
     return target, outcome

@@ -47,7 +47,9 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
-    assert "without clock: " in command(capsys, "campaign", "--system", "mongodb", "--for", "1h", "--dry-run")[1]
+    assert "and many cannot: dns, new-address\n" in out
+    _, out, _ = command(capsys, "campaign", "--system", "mongodb", "--for", "1h", "--dry-run")
+    assert "without clock: " in out
     assert "and many cannot" not in out
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
     assert not list(Path().iterdir())
