@@ -1,4 +1,4 @@
-"""Lets Compose's own `config` read a file, so that anchors, `extends`, `include`, overrides and variables mean the same.
+"""Lets Compose's own `config` read a file, so that anchors, includes, overrides and variables mean the same.
 
 `config` needs no engine, and starts no provider.  We turn off what it would fetch: includes from git and registries.
 """
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.common.masking import Mask
+from onethrone.harness.masking import Mask
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose import secrets
 
