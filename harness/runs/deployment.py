@@ -569,7 +569,8 @@ class Deployment:
 
     def exit_reason(self, host: str) -> str:
         """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""
-        return exit_reason(self._last_lines(host))
+        lines = self._last_lines(host)
+        return next((printable(line) for line in lines if container_on_host.NOT_STARTED in line), exit_reason(lines))
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote((self.intake.parsers.get(host) or self._specs[host].parser()).path)

@@ -103,7 +103,7 @@ def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path:
     ("change", "error", "words"),
     [
         ({"Entrypoint": ["/nothing"]}, UsageError, "the image cannot run this.*/nothing"),
-        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "its container cannot be started"),
+        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "the container cannot be started: .*/etc/passwd/below"),
     ],
     ids=["theirs", "ours"],
 )
