@@ -231,10 +231,11 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
 
 def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[str]:
     """A run with a container that is paused."""
-    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
-    options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "20s")
-    controller = machine.start_onethrone("run", *hosts, *options)
-    history = machine.home / "results/current/history.jsonl"
+    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "60s", "targets": "n2"})
+    options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "12s")
+    results = machine.home / f"results-{len(list(machine.home.iterdir()))}"
+    controller = machine.start_onethrone("run", *hosts, *options, "--results", results)
+    history = results / "current/history.jsonl"
 
     def is_paused() -> bool:
         assert controller.poll() is None, controller.communicate()
