@@ -215,6 +215,7 @@ def test_nothing_remote_is_fetched(tmp_path: Path, text: str) -> None:
             server.accept()
 
 
+DEEP = f"x-deep: {'[' * 1100}{']' * 1100}\n"
 STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
 
 
@@ -226,7 +227,7 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
         ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "It needs a value for UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),
         ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a has this name"),
-        pytest.param(f"x-deep: {'[' * 1100}{']' * 1100}\nservices: {{a: {{image: x}}}}", "too deeply", id="deep"),
+        pytest.param(DEEP + "services: {a: {image: x}}", "too deeply", id="deep", marks=pytest.mark.compose),
         pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "there is no such file"),
         (
