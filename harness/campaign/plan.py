@@ -559,7 +559,7 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
-    """A Compose file's members.  With a lease: the store and three candidates, or as many as each ensemble has room for."""
+    """A Compose file's members; or a store and three candidates, or as many as each ensemble has room for."""
     with suppress(UsageError):  # `_problems` names it
         usual = usual_hosts(target.system, target.system_settings)
         if registry.is_compose(target.system):

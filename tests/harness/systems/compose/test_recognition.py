@@ -133,7 +133,7 @@ def test_clusters_of_one_system_are_told_apart_by_their_ids() -> None:
     ],
 )
 def test_what_is_no_cluster_leads_to_a_system_file(texts: dict[str, str], problem: str) -> None:
-    with pytest.raises(UsageError, match="system init --from compose.yaml") as error:
+    with pytest.raises(UsageError, match=r"system init --from compose\.yaml") as error:
         document.checked_tier(FILE, Path("compose.yaml"), logs_of(**texts), [])
     assert problem in str(error.value)
 
