@@ -163,7 +163,8 @@ def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> t
     `damaged` is the id of an earlier fault that changed data, if there is one.  The partner of a fault of names still
     refers to that fault.
     """
-    renamed, references = [], {}
+    renamed = []
+    references: dict[str, str] = {}
     for index, fault in enumerate(faults, 1):
         damages = bool(KINDS[fault.kind].alone)
         targets = f"@{damaged}" if damages and damaged else references.get(fault.targets, fault.targets)
