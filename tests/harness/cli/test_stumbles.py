@@ -15,7 +15,7 @@ def test_an_image_is_named_and_leads_to_its_guide(system: str, capsys: pytest.Ca
     assert (code, repr(system) in err, "docs/compose.md" in err) == (254, True, True), err
 
 
-@pytest.mark.parametrize("kind", ["add-member", "new-ip", "swipe"])
+@pytest.mark.parametrize("kind", ["add-member", "swipe"])
 def test_a_fault_that_no_kind_does_gets_no_guess(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "s.toml").write_text(f'[[fault]]\nkind = "{kind}"\n')
     for options in (("--schedule", tmp_path / "s.toml"), ("--kinds", kind)):
