@@ -216,7 +216,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
         working_dir=entry.working_dir,
         hostname=entry.hostname,
         volumes=tuple(volumes),
-        healthcheck=entry.healthcheck and _health_check(entry.healthcheck),
+        healthcheck=_health_check(entry.healthcheck) if entry.healthcheck else None,
         ulimits={
             key: (limit, limit) if isinstance(limit, int) else (limit.soft, limit.hard)
             for key, limit in entry.ulimits.items()
