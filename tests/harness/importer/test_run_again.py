@@ -117,4 +117,5 @@ def test_an_outage_under_a_wrong_name_is_reported_with_that_name(
     assert run.valid, run.summary
     assert code in [outage.code for outage in run.verdict.name_outages], run.summary
     assert re.search(rf"got {got} for n\d\.lab\.internal", run.summary), run.summary
+    assert run.report is not None
     assert "Wrong names, not held against the system" in run.report.read_text()
