@@ -24,21 +24,19 @@ class Host:
     """A resolver that takes a step whenever a test wants one, and its client."""
 
     def __init__(self, folder: Path, server: socket.socket, client: socket.socket) -> None:
-        self.folder, self.client = folder, client
+        self.folder, self.server, self.client = folder, server, client
         self.resolver = Resolver(server, ADDRESSES, str(folder))
         client.connect(server.getsockname())
-        client.setblocking(False)
+        client.settimeout(30)
 
     def put(self, name: str, **content: Any) -> None:
         resolver.write(str(self.folder / name), content)
 
     def receive(self) -> bytes | None:
-        """Loopback delivers within the sender's system call."""
+        """What the resolver sends in one step.  An empty packet marks the end of that."""
         self.resolver.step()
-        try:
-            return self.client.recv(4096)
-        except BlockingIOError:
-            return None
+        self.server.sendto(b"", self.client.getsockname())
+        return b"".join(iter(lambda: self.client.recv(4096), b"")) or None
 
     def exchange(self, name: str, record_type: int = resolver.A) -> bytes | None:
         self.client.send(resolver.pack_query(7, name)[:-4] + struct.pack("!HH", record_type, 1))
