@@ -61,7 +61,7 @@ class Cluster:
     resolves: bool = False
     """Whether every host has a resolver of ours.  `capabilities` may hide that, if no fault of the run needs one."""
     services: tuple[str, ...] = ()
-    """The hosts that were added for `Profile.services`, in its order.  They have no capabilities: no fault hits them."""
+    """The hosts that were added for `Profile.services`, in its order.  They have no capabilities, so no faults."""
 
     @property
     def servers(self) -> list[str]:

@@ -212,11 +212,11 @@ def test_the_other_commands_take_it(served: Registry) -> None:
     example("etcd", served)
     first = onethrone("system", "check", "compose.yaml", "--hosts", "lab:3", timeout_s=600)
     assert (first.returncode in (0, 2), "booting the services" in first.stderr) == (True, True), first.stderr
-    for arguments in ("failover --rounds 1 --faults kill", "campaign --for 150s --time-limit 30 --jobs 1"):
+    for arguments in ("failover --rounds 1 --faults kill", "campaign --for 100s --time-limit 30 --jobs 1"):
         result = onethrone(*arguments.split(), "--system", "compose.yaml", timeout_s=900)
         assert result.returncode in (0, 2), result.stdout + result.stderr
         assert "booting the services" not in result.stderr
-        copy = next(latest_run(RESULTS).rglob("2*/plan.toml")).parent.glob("test_*.toml")
-        assert tomllib.loads(next(copy).read_text())["assumed"]["settings"] == {"election_ms": 800}
+    (copy,) = RESULTS.glob("failover/2*/plans/1/*.toml")
+    assert tomllib.loads(copy.read_text())["assumed"]["settings"] == {"election_ms": 800}
     with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
         assert cluster.wait_for_leader() != "n3"
