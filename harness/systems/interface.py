@@ -204,7 +204,14 @@ UNCACHED = LookupTimes(cache_s=0, negative_cache_s=0)
 
 
 def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
-    """The times that hold for all of these."""
+    """Combine the lookup times of several systems.
+
+    Args:
+        times: Those of each system.
+
+    Returns:
+        The times that hold for all of them.
+    """
     return LookupTimes(*map(max, zip(*map(msgspec.structs.astuple, times), strict=True)))
 
 
