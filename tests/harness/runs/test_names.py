@@ -26,10 +26,9 @@ fault = [
 """
 
 
-def cluster_of(why_no_resolver: str = "") -> Cluster:
+def cluster_of(*, resolves: bool = True) -> Cluster:
     remotes: dict[str, Any] = dict.fromkeys(HOSTS)
-    capabilities = {host: {"resolver": why_no_resolver if host == "n3" else ""} for host in HOSTS}
-    return Cluster(remotes, {host: (f"10.42.0.{host[1]}",) for host in HOSTS}, capabilities, {})
+    return Cluster(remotes, {host: (f"10.42.0.{host[1]}",) for host in HOSTS}, {}, {}, resolves=resolves)
 
 
 def system_on(name: str, cluster: Cluster) -> System:
@@ -38,7 +37,7 @@ def system_on(name: str, cluster: Cluster) -> System:
 
 @pytest.mark.parametrize("name", ["onethrone", "zookeeper", "etcd", "nats", "mongodb"])
 def test_systems_use_names_only_if_every_host_has_a_resolver(name: str) -> None:
-    for cluster, peer in ((cluster_of(), "n2.lab.internal"), (cluster_of("it has none"), "10.42.0.2")):
+    for cluster, peer in ((cluster_of(), "n2.lab.internal"), (cluster_of(resolves=False), "10.42.0.2")):
         server = system_on(name, cluster).server("n1")
         files = [content for path, content in server.files.items() if path.endswith((".cfg", ".conf", ".json"))]
         assert f"{peer}:" in repr([server.argv, *(content() if callable(content) else content for content in files)])
