@@ -82,8 +82,8 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
 
     if options:
         return _init_candidates(path, source, candidate_options.candidates_of(options))
-    if source and notation.is_compose_file(source):
-        file, hosts = scaffold.create_for_compose(path, Path(source))
+    if source and notation.is_compose_file(compose := registry.compose_file_in(source)):
+        file, hosts = scaffold.create_for_compose(path, Path(compose))
         click.echo(f"Wrote {file}.\nCheck its `members`, and fill in what Onethrone cannot know. Then try it:")
         click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
         return exit_codes.VALID

@@ -28,6 +28,7 @@ what cannot run.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
@@ -129,9 +130,17 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
 
 
 def hosts_of_services(plan: Plan) -> dict[str, str]:
-    """The host of each member of a Compose file, by its name.  Empty for any other system.  Raises UsageError."""
-    systems = system_of(plan).profile().systems if registry.is_compose(plan.system) else {}
-    return {name: host for host, name in systems.items()}
+    """The host of each member of a Compose file, by its name and by each alias that means nothing else.
+
+    Empty for any other system.  Raises UsageError.
+    """
+    if not registry.is_compose(plan.system):
+        return {}
+    system = system_of(plan)
+    members = system.profile().systems
+    aliases = [(alias, host) for host in members for alias in set(system.server(host).aliases)]
+    uses = Counter([*members, *(alias for alias, _ in aliases)])
+    return {alias: host for alias, host in aliases if uses[alias] == 1} | {name: host for host, name in members.items()}
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:

@@ -96,7 +96,7 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     if remembered is None or not (dry_run or remembered.digests == digests):
         hosts = HostsPlan(make=f"lab:{len(members)}")
         plan = Plan(name=file.name, system=str(_written(path, file, None, resources)), hosts=hosts)
-        keys, is_final = _boot(plan, file, path, progress)
+        keys, is_final = _boot(plan, file, project, path, progress)
         remembered = _Remembered(digests, keys)
         if is_final:
             _remember(memory, remembered)
@@ -141,7 +141,7 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 # ---- the boot --------------------------------------------------------------------------------------------------------
 
 
-def _boot(plan: Plan, file: SystemFile, path: Path, progress: Progress) -> tuple[Recognized, bool]:
+def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: Progress) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
     progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
     formats = [each for each in compose.formats() if file.system in ("", each.name)]
@@ -159,7 +159,10 @@ def _boot(plan: Plan, file: SystemFile, path: Path, progress: Progress) -> tuple
         if keys.lacks_something:  # a server that has just joined may not have answered yet
             time.sleep(AGAIN_S)
             keys = document.recognized(tier, logs, servers)
-        return keys, tier.is_settled and not (failed or keys.lacks_something)
+        # A service that has failed may have been one more member.  With another image it is none, like a dashboard.
+        image = {name: one.container.image for name, one in project.services.items()}
+        lacks_member = not {image[name] for name in failed}.isdisjoint(image[name] for name in names)
+        return keys, tier.is_settled and not (lacks_member or keys.lacks_something)
 
 
 @dataclasses.dataclass
@@ -187,7 +190,7 @@ class _Lab:
 
     def has_failed(self, name: str) -> bool:
         host = self.hosts[name]
-        return host in self.deployment.order.failed() or (host in self.cluster.servers and self.is_gone(name))
+        return self.deployment.order.has_failed(host) or (host in self.cluster.servers and self.is_gone(name))
 
     def server(self, name: str) -> RunningServer | str:
         """The process that serves in a service's container, or why there is none."""

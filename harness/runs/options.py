@@ -113,7 +113,7 @@ def described(system: str, resources: ExitStack, progress: Progress | None = Non
         path = Path(registry.absolute(name, Path()))
         return str(first_boot.complete_file(path, resources, progress or current_progress(), dry_run=dry_run))
 
-    return notation.with_files(system, complete)
+    return notation.with_files(registry.compose_file_in(system), complete)
 
 
 def _with_compose_file(plan: plans.Plan, resources: ExitStack, dry_run: bool) -> plans.Plan:

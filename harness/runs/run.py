@@ -675,7 +675,7 @@ class Phases:
         reached = monitor.wait(
             lambda _: condition(monitor, names) or bool(self.exited() or intake.refusal or order.failed()), self.start_s
         )
-        order.refuse_failed()
+        order.refuse_failed(no_leader=not reached)
         if intake.refusal:
             raise intake.refusal
         if self.exited():  # the others may be about to exit for the same reason

@@ -9,15 +9,16 @@ All hosts that need not wait start at one instant.  The *set-up* lasts until the
 
 The rules:
 
-1.  A service that fails during the set-up ends the run, unless its policy restarts it.  So does a wait that is too
-    long, or a health check that has given up while something waits for it.
+1.  A service that a server depends on, even through others, is *required*.  If it fails during the set-up and no
+    policy restarts it, the run ends.  So it does if a server or a required service waits in vain.  Any other service,
+    such as a dashboard, may fail or never start.  Its failure ends the run only if no first leader comes.
 2.  The set-up is our time.  Servers may be waiting for a peer that we have not started, or for a job that forms the
     cluster.  So their reports are held back, and those from before the last start are dated at that start, as with
     `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
 3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
     The history has no report of that process.  Any other exit of a server is judged as usual.
-4.  A service that exits after the set-up is counted there, too (`checker.services`).  An exit with 0 is the end of a
-    job, unless a server depends on the service.
+4.  A service that exits after the set-up is counted there, too (`checker.services`), and so is one that has failed
+    for good before.  An exit with 0 is the end of a job, unless a server depends on the service.
 """
 
 from __future__ import annotations
@@ -62,6 +63,8 @@ class _Progress:
 
     name: str
     started: bool = False
+    why_unstarted: str = ""
+    """Why we have given up starting this service."""
     health: str = "starting"
     health_output: str = ""
     was_healthy: bool = False
@@ -100,12 +103,19 @@ class StartOrder:
         self._output = output
         self._progress = {host: _Progress(startup.name or host) for host, startup in self._startups.items()}
         self._hosts = {progress.name: host for host, progress in self._progress.items()}
+        self._required = self._with_dependencies([host for host in specs if host not in services])
         self._changed = threading.Condition()
         self._steps_ns = [0]
         """When a server was last started, and each later step of the set-up, by `time.monotonic_ns`."""
         self._is_set_up = self._has_ended = False
         self._setup_s = 0.0
         self._setup_exits: Counter[str] = Counter()
+
+    def _with_dependencies(self, hosts: list[str]) -> list[str]:
+        for host in hosts:  # the list grows meanwhile
+            names = self._startups[host].depends_on
+            hosts += [other for name, other in self._hosts.items() if name in names and other not in hosts]
+        return hosts
 
     @property
     def has_setup(self) -> bool:
@@ -128,12 +138,23 @@ class StartOrder:
             if any(self.is_gone(host) for host in hosts if host not in self._services):
                 return
             if not (ready := self._ready(waiting)):
-                raise self._unmet_error(waiting, deadline_s)
+                waiting = self._give_up(waiting, deadline_s)
+                continue
             self._note_start(ready)
             start(ready)
             waiting = [host for host in waiting if host not in ready]
             for line in self._describe_waits(waiting, logged):
                 self._monitor.log(line)
+
+    def _give_up(self, waiting: Sequence[str], deadline_s: float) -> list[str]:
+        """Returns those that go on waiting, without some that wait in vain.  Raises SetupFailed if one is required."""
+        in_vain = [host for host in waiting if any(self._is_hopeless(*one[1:]) for one in self._unmet([host]))]
+        if required := [host for host in in_vain or waiting if host in self._required]:
+            raise self._error(*self._why_waiting(required, deadline_s))
+        for host in in_vain or waiting:
+            self._progress[host].why_unstarted = why = self._why_waiting([host], deadline_s)[1]
+            self._monitor.log(f"{why}; no server depends on it, so the run goes on without it")
+        return [host for host in waiting if not self._progress[host].why_unstarted]
 
     def _await_news(self, waiting: Sequence[str], deadline_s: float) -> None:
         with self._changed:
@@ -164,7 +185,8 @@ class StartOrder:
 
     def _is_hopeless(self, host: str, condition: Condition) -> bool:
         progress = self._progress[host]
-        return progress.is_gone or (condition == "service_healthy" and progress.health == "unhealthy")
+        is_unhealthy = condition == "service_healthy" and progress.health == "unhealthy"
+        return progress.is_gone or is_unhealthy or bool(progress.why_unstarted)
 
     def _is_stuck(self, waiting: Sequence[str]) -> bool:
         exited = any(self.is_gone(host) for host in self._progress if host not in self._services)
@@ -183,16 +205,20 @@ class StartOrder:
         """Whether its program has exited by itself, and nothing restarts it."""
         return self._progress[host].is_gone
 
-    def failed(self) -> list[str]:
-        """The hosts whose services have failed for good."""
-        return [host for host in self._services if self.is_gone(host) and not self._progress[host].completed]
+    def has_failed(self, host: str) -> bool:
+        """Whether it is a service that has failed for good."""
+        return host in self._services and self.is_gone(host) and not self._progress[host].completed
 
-    def refuse_failed(self) -> None:
-        """Raise SetupFailed if a service has failed for good."""
-        for host in self.failed():
+    def failed(self) -> list[str]:
+        """The hosts whose required services have failed for good."""
+        return list(filter(self.has_failed, self._required))
+
+    def refuse_failed(self, *, no_leader: bool = False) -> None:
+        """Raise SetupFailed if a required service has failed for good.  With `no_leader`, any may be to blame."""
+        for host in filter(self.has_failed, self._services) if no_leader else self.failed():
             raise self._error(
                 host,
-                f"{self._label(host)} {self._last_exit(host).describe()}",
+                "no first leader came, and " * no_leader + f"{self._label(host)} {self._last_exit(host).describe()}",
                 "Repair the service, or leave it out if the servers do not need it.",
             )
 
@@ -204,13 +230,16 @@ class StartOrder:
                     remedy="Give it a healthcheck, or depend on it with the condition service_started.",
                 )
 
-    def _unmet_error(self, waiting: Sequence[str], deadline_s: float) -> SetupFailed:
+    def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, str]:
+        """The host that is most to blame, the problem, and a remedy."""
         host, other, condition = max(
             self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
         )
         progress, remedy = self._progress[other], "Look at its log."
         if progress.is_gone:
             outcome = f"it {self._last_exit(other).describe()}"
+        elif progress.why_unstarted:
+            outcome = "it never starts"
         elif self._is_hopeless(other, condition):
             outcome = "its health check has failed too often"
         else:
@@ -219,7 +248,7 @@ class StartOrder:
         if condition == "service_healthy" and progress.health_output:
             outcome += f"; the check printed: {progress.health_output}"
         problem = f"{self._label(host)} waits until {self._label(other)} {AWAITED[condition]}, but {outcome}"
-        return self._error(other, problem, remedy)
+        return other, problem, remedy
 
     def _error(self, host: str, problem: str, remedy: str) -> SetupFailed:
         lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
@@ -230,7 +259,9 @@ class StartOrder:
         """What may explain that no first leader came."""
         hints = []
         for host, progress in self._progress.items():
-            if progress.exits and not (progress.is_gone or progress.completed):
+            if progress.why_unstarted:
+                hints.append(progress.why_unstarted)
+            elif progress.exits and not progress.completed and (host in self._services or not progress.is_gone):
                 words = "".join(f": {printable(line)}" for line in self._last_exit(host).last_lines[:1])
                 hints.append(f"{self._label(host)} has exited {plural(progress.exits, 'time')}{words}")
             elif progress.started and host in self._checked and not progress.was_healthy:
@@ -280,11 +311,13 @@ class StartOrder:
             return
         if not self._is_set_up:
             self._steps_ns.append(time.monotonic_ns())
-        elif not succeeded or self._is_needed(host):
+        is_spared = self.has_failed(host) and host not in self._required
+        if is_spared or (self._is_set_up and (not succeeded or self._is_needed(host))):
             progress.late_exits += 1
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
             what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
-            self._monitor.log(f"{self._label(host)} {what}{'; its policy restarts it' * stopped.restarts}")
+            sequel = "; no server depends on it, so the run goes on" * is_spared
+            self._monitor.log(f"{self._label(host)} {what}{'; its policy restarts it' * stopped.restarts}{sequel}")
 
     def _is_needed(self, service: str) -> bool:
         name = self._progress[service].name
@@ -322,7 +355,8 @@ class StartOrder:
 
     def end_fields(self) -> dict[str, Any]:
         """The fields of the op `end` that `checker.services` reads."""
-        services = {self._progress[host].name: self._service_end(host) for host in self._services}
+        ran = [host for host in self._services if not self._progress[host].why_unstarted]
+        services = {self._progress[host].name: self._service_end(host) for host in ran}
         fields = {"services": services, "setup_s": self._setup_s, "setup_exits": dict(self._setup_exits)}
         return {name: msgspec.to_builtins(value) for name, value in fields.items() if value}
 

@@ -4,7 +4,7 @@
     nats@2.12.3                    this release, where the system has a setting `version`
     etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
     ./thing.toml                   a TOML system, which takes a release and settings in the same way
-    compose.yaml                   a Compose file
+    compose.yaml                   a Compose file; an option may also give its folder
     package.module:Class           a plug-in
     zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
     n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
@@ -33,6 +33,8 @@ FILE = ".toml"
 COMPOSE_FILES = (".yaml", ".yml")
 """The suffixes of a Compose file, which stands for a TOML system."""
 FILES = (FILE, *COMPOSE_FILES)
+COMPOSE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+"""The files that Compose looks for in a folder, in its order."""
 
 NO_IMAGES = "To test an image, name it in a Compose file or a system file (docs/compose.md)"
 

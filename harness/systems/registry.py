@@ -31,7 +31,7 @@ from onethrone.harness.systems import conformance
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
-from onethrone.harness.systems.notation import FILES, NO_IMAGES, is_compose_file
+from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
@@ -93,6 +93,12 @@ def is_lease(name: str) -> bool:
 def is_compose(name: str) -> bool:
     """Whether this is the path of a Compose file, or of a TOML system that names one.  Nothing is validated."""
     return is_compose_file(name) or _has_key(name, "compose")
+
+
+def compose_file_in(name: str) -> str:
+    """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name."""
+    paths = (os.path.join(name, file) for file in COMPOSE_NAMES if os.path.isdir(name) and name not in names())
+    return next(filter(os.path.isfile, paths), name)
 
 
 def _has_key(name: str, key: str) -> bool:

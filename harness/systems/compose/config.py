@@ -20,13 +20,12 @@ from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.masking import Mask
-from onethrone.harness.systems import tools
+from onethrone.harness.systems import notation, tools
 from onethrone.harness.systems.compose import secrets
 
 DEADLINE_S = 60
 MEMORY_BYTES_MAX = 1 << 30
 """For each `config`.  An `env_file` may be /dev/zero."""
-_DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
 _OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
 _UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
@@ -55,7 +54,7 @@ def load(path: Path) -> Config:
     except OSError as error:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(path)) from None
     overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
-    overrides = overrides[:1] if path.name in _DEFAULT_NAMES else []
+    overrides = overrides[:1] if path.name in notation.COMPOSE_NAMES else []
     tool = tools.command("docker-compose")
     whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
     # With a project of no services, so that we know the secrets even if Compose rejects the real one.

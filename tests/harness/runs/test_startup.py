@@ -95,9 +95,11 @@ def test_a_check_that_is_turned_off_is_none_and_another_runs_in_the_container() 
 
 
 class Run:
-    """Three servers and the service `job` on n4, without hosts.  The run began 100 s ago."""
+    """Three servers and the service `job` on n4, then `more` services, without hosts.  The run began 100 s ago."""
 
-    def __init__(self, folder: Path, checked: Sequence[str] = (), **depends_on: Any) -> None:
+    def __init__(
+        self, folder: Path, checked: Sequence[str] = (), more: Sequence[ServerSpec] = (), **depends_on: Any
+    ) -> None:
         self.path = folder / "history.jsonl"
         self.recorder = Recorder(self.path)
         value = self.recorder.note("controller", "info", "run", run_value("a", 0, SYSTEM, ENSEMBLE), at=0).value
@@ -105,7 +107,9 @@ class Run:
         self.run_op = msgspec.convert(value, RunOp)
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True))
         specs = {host: spec(host, **depends_on) for host in HOSTS} | {"n4": spec("job")}
-        self.order = StartOrder(specs, ["n4"], checked, self.monitor, lambda _: ["its last words"])
+        specs |= {f"n{number}": one for number, one in enumerate(more, 5)}
+        self.hosts = list(specs)
+        self.order = StartOrder(specs, self.hosts[3:], checked, self.monitor, lambda _: ["its last words"])
         self.recorder.hold_reports()
 
     def report(self, host: str, f: str, value: dict[str, Any], ago_s: float) -> None:
@@ -172,6 +176,36 @@ def test_a_wait_in_vain_starts_no_server(condition: str, event: dict[str, Any], 
     with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match=problem):
         run.order.start([*HOSTS, "n4"], start, 0.05)
     assert started == ["n4"]
+
+
+def start_with_a_failing_job(run: Run) -> list[str]:
+    started = list[str]()
+
+    def start(hosts: Sequence[str]) -> None:
+        started.extend(hosts)
+        if "n4" in hosts:
+            run.order.on_event("n4", {"event": "stopped", "how": "exit", "code": 1, "last_lines": ["no internet"]})
+
+    with contextlib.closing(run.recorder):
+        run.order.start(run.hosts, start, 3600)
+    return started
+
+
+def test_a_service_that_no_server_depends_on_may_fail(tmp_path: Path) -> None:
+    run = Run(
+        tmp_path, more=[spec("charts", job="service_completed_successfully"), spec("ui", charts="service_started")]
+    )
+    assert start_with_a_failing_job(run) == [*HOSTS, "n4"]
+    assert run.order.end_fields()["services"] == {"job": {"host": "n4", "exits": 1, "last_line": "no internet"}}
+    run.order.refuse_failed()
+    with pytest.raises(SetupFailed, match="no first leader came, and the service job exited with status 1"):
+        run.order.refuse_failed(no_leader=True)
+
+
+def test_a_service_that_a_server_depends_on_through_another_may_not_fail(tmp_path: Path) -> None:
+    run = Run(tmp_path, more=[spec("store", job="service_started")], store="service_started")
+    with pytest.raises(SetupFailed, match=r"^the service job exited with status 1"):
+        start_with_a_failing_job(run)
 
 
 def test_nobody_waits_for_a_health_check_that_is_not_there(tmp_path: Path) -> None:

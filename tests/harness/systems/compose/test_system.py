@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.plan.schema import host_names
+from onethrone.harness.plan.schema import host_names, hosts_of_services
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
@@ -53,6 +53,22 @@ def test_a_plan_needs_no_hosts(compose: Path, tmp_path: Path) -> None:
     with ExitStack() as resources:
         plan, _ = plan_of({"plan": tmp_path / "plan.toml"}, resources, dry_run=True)
     assert len(host_names(plan)) == 4
+
+
+def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    aliases = {"a": ["first", "any"], "b": ["any", "n3"], "c": []}
+    services = {name: {"image": "db", "networks": {"default": {"aliases": aliases[name]}}} for name in aliases}
+    monkeypatch.chdir(tmp_path)
+    for folder in map(Path, ("shop", "etcd")):
+        folder.mkdir()
+        (folder / "docker-compose.yml").write_text(json.dumps({"services": services}))
+    with ExitStack() as resources:
+        plan, _ = plan_of({"system": "shop/"}, resources, dry_run=True)
+        hosts = hosts_of_services(plan)
+    assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["n1", "n1", "n2", None, None]
+    assert registry.compose_file_in("etcd") == "etcd"
 
 
 @pytest.mark.parametrize(
