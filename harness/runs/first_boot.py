@@ -31,7 +31,7 @@ import msgspec
 from onethrone.checker.schema import RunOp
 from onethrone.harness import masking
 from onethrone.harness.common import files, signals, user_dirs
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
@@ -206,14 +206,15 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
     """All services, started as in a run.  Nothing that they report is kept."""
     directory = f"{plan.hosts.directory}/first-boot"
     with ExitStack() as stack:
+        folder = stack.enter_context(files.temporary_folder())
+        stack.enter_context(LogFile(folder / "controller.log"))  # or Python prints the warnings
         cluster = stack.enter_context(open_cluster(plan, progress))
         ensemble = ensemble_of(plan, nodes_of(cluster, directory))
         system = system_of(plan, ensemble)
         whole = WithServices(system, cluster.services)
         installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
         cluster = dataclasses.replace(cluster, capabilities={}, programs=stack.enter_context(installed))
-        history = stack.enter_context(files.temporary_folder()) / "history.jsonl"
-        recorder = stack.enter_context(contextlib.closing(Recorder(history)))
+        recorder = stack.enter_context(contextlib.closing(Recorder(folder / "history.jsonl")))
         run = msgspec.convert(
             recorder.note("controller", "info", "run", run_value("", 0, system, ensemble)).value, RunOp
         )

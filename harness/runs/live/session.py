@@ -7,6 +7,7 @@ ordinary run's folder, `checkpoints/N`, without the servers' logs.
 
 from __future__ import annotations
 
+import functools
 import threading
 from concurrent.futures import Future
 from typing import Any
@@ -16,6 +17,7 @@ import msgspec
 from onethrone.checker.history import OpType
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.schema import hosts_of_services
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
@@ -75,7 +77,7 @@ class Session:
         return self._status.of_hosts(self._status.find_group(group))
 
     def leader(self, group: str | None, other_than: list[str], timeout_s: float) -> str:
-        self._check_hosts(other_than)
+        other_than = list(map(self._host, other_than))
         name, leader = self._status.find_group(group), None
 
         def is_over(_: object) -> bool:
@@ -143,14 +145,13 @@ class Session:
     # ---- the test's own clients --------------------------------------------------------------------------------------
 
     def endpoint(self, host: str, port: int | None) -> str:
-        self._check_hosts([host])
-        return self._endpoints.endpoint(host, port)
+        return self._endpoints.endpoint(self._host(host), port)
 
     def note(self, text: str) -> None:
         self._phases.recorder.append_note(text)
 
     def record(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
-        self._check_hosts([] if server is None else [server])
+        server = None if server is None else self._host(server)
         self._phases.recorder.append_custom(process, kind, f, value, server, error)
 
     def workload_failed(self, errors: list[str]) -> None:
@@ -190,12 +191,18 @@ class Session:
         if not phases.plan.promises:
             write_verdict(folder, Progress(quiet=True))
 
-    def _check_hosts(self, hosts: list[str]) -> None:
-        for host in hosts:
-            if host not in self._phases.names:
-                raise UsageError(
-                    f"there is no host {host!r}", remedy=f"The hosts are {join_names([*self._phases.names])}."
-                )
+    @functools.cached_property
+    def _members(self) -> dict[str, str]:
+        return hosts_of_services(self._phases.plan)
+
+    def _host(self, name: str) -> str:
+        """The host of this name, or that of this member of a Compose file."""
+        if name in self._phases.names:
+            return name
+        if name not in self._members:
+            remedy = f"The hosts are {join_names([*self._phases.names])}."
+            raise UsageError(f"there is no host {name!r}", remedy=remedy)
+        return self._members[name]
 
     def _check_open(self) -> None:
         if self.closing.is_set():

@@ -52,7 +52,9 @@ def checked_tier(file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], e
     """The tier to test, after a first boot in which these services have exited.  Raises UsageError."""
     tier, is_bare = chosen_tier(file, logs), notation.is_compose_file(path)
     describe = (
-        f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file" if is_bare else "Here,"
+        f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file"
+        if is_bare
+        else "In this file,"
     )
     failures = [f"{name} exited: {exit_reason(logs[name].lines) or _sample(logs[name])}" for name in exited]
     if tier is None or len(tier.voters) < guess.MEMBERS_MIN:

@@ -208,7 +208,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
     entry = model.services[name]
     return Container(
         image=model.image_of(name),
-        build=shlex.join(["docker", "compose", "-f", path, "build", name]) if entry.build else "",
+        build=shlex.join(["docker", "compose", "-f", path, "build"]) if entry.build else "",
         entrypoint=None if entry.entrypoint is None else tuple(entry.entrypoint),
         command=None if entry.command is None else tuple(entry.command),
         environment={key: value for key, value in entry.environment.items() if value is not None},

@@ -219,4 +219,5 @@ def test_the_other_commands_take_it(served: Registry) -> None:
     (copy,) = RESULTS.glob("failover/2*/plans/1/*.toml")
     assert tomllib.loads(copy.read_text())["assumed"]["settings"] == {"election_ms": 800}
     with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
-        assert cluster.wait_for_leader() != "n3"
+        assert cluster.wait_for_leader(other_than="etcd3") != "n3"
+        assert cluster.endpoint("etcd1") == cluster.endpoint("n1")
