@@ -183,7 +183,7 @@ class ExitRecord:
 
     def _name_outage(self, op: Op) -> list[Violation]:
         host, cluster = str(op.process), self.cluster
-        faults = cluster.fault_state.names.causes([host], op.time - cluster.run.boot_ns, op.time)
+        faults = cluster.fault_state.names.causes([host], op.time - cluster.run.boot_ns, op.time)[:1]  # the latest
         what = f"{host} {op.value.describe()}"
         return name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
 
