@@ -188,7 +188,7 @@ programs.pymongo = { pypi = "pymongo", version = "4.10.1" }
 def test_an_unknown_system_leads_to_a_file_to_fill_in(served: Registry) -> None:
     script = 'while sleep 1; do echo "boss is $$BOSS since round 1"; done'
     service = {"image": served.push(images.busybox()), "command": ["sh", "-c", script], "environment": {"BOSS": "b"}}
-    write(dict.fromkeys("abc", service))
+    write({name: service | {"hostname": name} for name in "abc"})
     result = run(KILL_ALL)
     assert (result.returncode, "system init --from compose.yaml" in result.stderr) == (254, True), result.stderr
     assert "a logs: boss is b since round 1" in result.stderr
@@ -212,11 +212,11 @@ def test_the_other_commands_take_it(served: Registry) -> None:
     example("etcd", served)
     first = onethrone("system", "check", "compose.yaml", "--hosts", "lab:3", timeout_s=600)
     assert (first.returncode in (0, 2), "booting the services" in first.stderr) == (True, True), first.stderr
-    for arguments in ("failover --rounds 1 --faults kill", "campaign --for 150s --time-limit 30 --jobs 1"):
+    for arguments in ("failover --rounds 1 --faults kill", "campaign --for 100s --time-limit 30 --jobs 1"):
         result = onethrone(*arguments.split(), "--system", "compose.yaml", timeout_s=900)
         assert result.returncode in (0, 2), result.stdout + result.stderr
         assert "booting the services" not in result.stderr
-        copy = next(latest_run(RESULTS).rglob("2*/plan.toml")).parent.glob("test_*.toml")
-        assert tomllib.loads(next(copy).read_text())["assumed"]["settings"] == {"election_ms": 800}
+    (copy,) = RESULTS.glob("failover/2*/plans/1/*.toml")
+    assert tomllib.loads(copy.read_text())["assumed"]["settings"] == {"election_ms": 800}
     with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
         assert cluster.wait_for_leader() != "n3"

@@ -15,7 +15,7 @@ import onethrone
 from onethrone.checker.history import read
 from onethrone.errors import HarnessError, UsageError
 from onethrone.nemesis.faults import KINDS
-from tests.harness.systems.containers import systems
+from tests.harness.systems.images import systems
 from tests.support import images
 from tests.support.lab_runs import faults, until
 from tests.support.paths import ROOT
@@ -103,7 +103,7 @@ def test_a_fault_that_a_lab_lacks_is_refused_before_the_run(kind: str, tmp_path:
     ("change", "error", "words"),
     [
         ({"Entrypoint": ["/nothing"]}, UsageError, "the image cannot run this.*/nothing"),
-        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "its container cannot be started"),
+        ({"Volumes": {"/etc/passwd/below": {}}}, HarnessError, "the container cannot be started: .*/etc/passwd/below"),
     ],
     ids=["theirs", "ours"],
 )
@@ -231,10 +231,11 @@ def test_a_candidate_in_an_image_competes_for_a_kubernetes_lease(tmp_path: Path)
 
 def start_and_pause(machine: Sandbox, *hosts: str | Path) -> subprocess.Popen[str]:
     """A run with a container that is paused."""
-    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "600s", "targets": "n2"})
-    options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "20s")
-    controller = machine.start_onethrone("run", *hosts, *options)
-    history = machine.home / "results/current/history.jsonl"
+    path = schedule(machine.home, {"kind": "pause", "at": "1s", "for": "60s", "targets": "n2"})
+    options = ("--system", systems.toy(machine.home), "--schedule", path, "--heal-after", "12s")
+    results = machine.home / f"results-{len(list(machine.home.iterdir()))}"
+    controller = machine.start_onethrone("run", *hosts, *options, "--results", results)
+    history = results / "current/history.jsonl"
 
     def is_paused() -> bool:
         assert controller.poll() is None, controller.communicate()
@@ -266,7 +267,7 @@ def test_without_root_nothing_is_left_after_kill_9(victim: str) -> None:
 @NEEDS_ROOT
 def test_a_lab_that_stays_up_keeps_no_container_after_kill_9() -> None:
     with sandbox(ordinary=True) as machine:
-        machine.onethrone("hosts", "up", "lab:3", "--dir", "lab")
+        machine.onethrone("hosts", "up", "--hosts", "lab:3", "--dir", "lab")
         hosts = ("-F", machine.home / "lab/ssh_config", "--hosts", "n1,n2,n3")
         for victim in ("import main", "pyz serve"):  # the controller; the injectors with their watchdogs
             kill(machine, victim, start_and_pause(machine, *hosts, "--yes-i-own-these-hosts"))
