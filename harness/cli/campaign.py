@@ -112,7 +112,7 @@ class _Options:
     "system",
     "systems",
     multiple=True,
-    help="Test this system, without a plan: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as "
+    help="Test this system, without a plan: NAME, NAME@VERSION, compose.yaml, thing.toml, or a plug-in as "
     "MODULE:CLASS. Several systems take turns.",
 )
 @flags(

@@ -352,7 +352,7 @@ class Options(RunOptions, total=False):
     system: Annotated[
         StrPath,
         Flag(
-            "The system under test: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as MODULE:CLASS. To "
+            "The system under test: NAME, NAME@VERSION, compose.yaml, thing.toml, or a plug-in as MODULE:CLASS. To "
             "mix systems, add HOST=NAME: zookeeper,n3=onethrone. Default: the plan's, or onethrone.",
             "SYSTEM",
         ),

@@ -140,7 +140,8 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
     members = system.profile().systems
     aliases = [(alias, host) for host in members for alias in set(system.server(host).aliases)]
     uses = Counter([*members, *(alias for alias, _ in aliases)])
-    return {alias: host for alias, host in aliases if uses[alias] == 1} | {name: host for host, name in members.items()}
+    hosts = {alias: host for alias, host in aliases if uses[alias] == 1 and alias not in members.values()}
+    return hosts | {name: host for host, name in members.items()}
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:

@@ -149,6 +149,9 @@ def _build(
         problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in schedule.unknown_hosts(hosts)]
     if len(problems) > PROBLEMS_MAX:
         problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
+    if services and any(problem.key in _TARGET_KEYS for problem in problems):
+        members = {host: name for name, host in services.items()}  # its own name comes after its aliases
+        problems.append(Problem("", "", f"a target may also be a member: {', '.join(members.values())}"))
     toml.refuse(where, problems)
     return schedule
 

@@ -22,7 +22,7 @@ import os
 import platform
 import shlex
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -51,10 +51,12 @@ from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.recognition import ServiceLog
 from onethrone.harness.systems.images import sources as images
+from onethrone.harness.systems.program_cache import UnavailableProgram
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.nemesis.formatting import join_names
 
 ELECTION_S = 75.0
 """Maximum seconds to wait for a cluster of a known system."""
@@ -92,7 +94,7 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     if dry_run and remembered is None:
         return path
     with progress.as_current():
-        digests = [] if dry_run else _digests(project)
+        digests = [] if dry_run else _digests(project, members)
     if remembered is None or not (dry_run or remembered.digests == digests):
         hosts = HostsPlan(make=f"lab:{len(members)}")
         plan = Plan(name=file.name, system=str(_written(path, file, None, resources)), hosts=hosts)
@@ -122,11 +124,18 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
-def _digests(project: Project) -> list[str]:
+def _digests(project: Project, members: Collection[str]) -> list[str]:
     digests = []
     for image, build in sorted({one.container.image: one.container.build for one in project.services.values()}.items()):
-        with images.fetched(image, platform.machine(), build=build) as tree:
-            digests.append(tree.sha256)
+        try:
+            with images.fetched(image, platform.machine(), build=build) as tree:
+                digests.append(tree.sha256)
+        except UnavailableProgram as error:
+            users = [name for name, one in project.services.items() if one.container.image == image]
+            if not set(users).isdisjoint(members):
+                raise
+            hint = f"If the cluster does not need {join_names(users)}, `profiles: [unused]` leaves a service out."
+            raise UnavailableProgram(error.problem, remedy=f"{error.remedy}\n  {hint}".strip()) from None
     return digests
 
 

@@ -96,9 +96,16 @@ def is_compose(name: str) -> bool:
 
 
 def compose_file_in(name: str) -> str:
-    """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name."""
-    paths = (os.path.join(name, file) for file in COMPOSE_NAMES if os.path.isdir(name) and name not in names())
-    return next(filter(os.path.isfile, paths), name)
+    """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name.
+
+    Raises UsageError if the name can only be a path, and the folder has no such file.
+    """
+    if not os.path.isdir(name) or name in names():
+        return name
+    path = next(filter(os.path.isfile, (os.path.join(name, file) for file in COMPOSE_NAMES)), "")
+    if not path and (name.startswith((".", "/")) or name.endswith("/")):
+        raise UsageError(f"this folder has none of {', '.join(COMPOSE_NAMES)}", where=name, remedy="Name the file.")
+    return path or name
 
 
 def _has_key(name: str, key: str) -> bool:

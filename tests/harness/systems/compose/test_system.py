@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.harness import UsageError
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.schema import host_names, hosts_of_services
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
@@ -69,6 +71,14 @@ def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
         hosts = hosts_of_services(plan)
     assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["n1", "n1", "n2", None, None]
     assert registry.compose_file_in("etcd") == "etcd"
+    with pytest.raises(UsageError, match="this folder has none of compose"):
+        registry.compose_file_in(".")
+
+
+def test_a_wrong_target_is_shown_the_members(tmp_path: Path) -> None:
+    (tmp_path / "kill.toml").write_text('fault = [{ kind = "kill", targets = "bd" }]')
+    with pytest.raises(UsageError, match=r"may also be a member: db$"):
+        written_schedule.load(tmp_path / "kill.toml", services={"shop-db": "n1", "db": "n1"})
 
 
 @pytest.mark.parametrize(
