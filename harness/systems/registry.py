@@ -30,8 +30,8 @@ from onethrone.harness.common import provenance, toml
 from onethrone.harness.systems import conformance
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
-from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
+from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
