@@ -84,7 +84,8 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
-    schedule, _ = run_schedule.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
+    nemesis = NemesisPlan(schedule=plan.nemesis.schedule)
+    schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=plan.hosts, nemesis=nemesis))
     lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])

@@ -2,6 +2,7 @@
 
     python3 container_on_host.py run [ARGV]      starts the container, and ends as its process 1 does
     python3 container_on_host.py exec ARGV       runs a command in it, like `docker exec`
+    python3 container_on_host.py follow ...      prints a log file that it writes, like `tail -F`
 
 The model.  A container has its own files, processes and hostname, and the network of its host.  Its processes descend
 from this program, the *launcher*, so faults find them like those of any server (`nemesis.injector.families`).
@@ -17,7 +18,7 @@ The rules:
 1.  Every mount is in a namespace of the launcher's own, so it is gone with the last process, however that ends.
 2.  The image is not trusted.  Its links are resolved inside it, and its devices do not work.
 3.  The container's output is a pipe, as in Docker, or `echo > /dev/stdout` would empty the log.  No fault reaches the
-    process that empties the pipe.  A terminal is passed on as it is.
+    process that empties the pipe.  A terminal is passed on as it is.  What would exceed LOG_BYTES_MAX is dropped.
 4.  A program that the image lacks gives the status 127, or 126.  Any other failure to start is ours.
 5.  A command of `exec` dies with its caller, and with the container.
 """
@@ -54,6 +55,9 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LINKS_MAX = 40
 FILE_BYTES_MAX = 16 << 20
 """Maximum number of bytes that are read of one of the image's files."""
+LOG_BYTES_MAX = 260 << 20
+"""A little more than the size at which a server is killed (`commands_on_host.LOG_MAX`).  Nothing kills a service."""
+FOLLOW_PERIOD_S = 0.02
 PREDECESSOR_S = 20.0
 """Maximum seconds to wait for the end of the container's last start."""
 
@@ -221,6 +225,10 @@ class Setup:
             pids += [child for child, parent in parents.items() if parent == pid]
         return pids
 
+    def follower(self, folder: str, name: str, offset: int) -> list[str]:
+        """The command that prints a file from this offset on.  `folder` is a real path that ends in a slash."""
+        return [*launcher(self.base, "follow"), folder, name, str(offset)]
+
     def shell(self, script: str, verb: str) -> list[str]:
         """The command that runs a shell script, with the image's programs in the container.
 
@@ -278,7 +286,7 @@ def _write(files: dict[str, str | None], root: str) -> str:
 
 
 def launcher(base: str, verb: str) -> list[str]:
-    """This program with `run` or `exec`.  Python keeps the bytecode of a module, but not that of a script."""
+    """This program with a verb.  Python keeps the bytecode of a module, but not that of a script."""
     code = "import sys; sys.path.insert(0, sys.argv[1]); import container_on_host as c; c.main(*sys.argv[1:])"
     return ["python3", "-I", "-S", "-c", code, base, verb]
 
@@ -426,7 +434,8 @@ class Launcher:
             return 0
         reading, writing = os.pipe()
         os.fchmod(writing, 0o666)  # for whichever user opens /dev/stdout again
-        relay = _spawn(["cat"], {0: reading, 1: numbers[0]}, is_helper=True)
+        script = f"exec 2>/dev/null; ulimit -f {LOG_BYTES_MAX // 512}; trap '' XFSZ; cat || exec cat >/dev/null"
+        relay = _spawn(["sh", "-c", script], {0: reading, 1: numbers[0]}, is_helper=True)
         os.close(reading)
         self._streams = dict.fromkeys(numbers, writing)
         self._report(relay=_identity(relay))
@@ -661,8 +670,23 @@ def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
     return _wait(crun)
 
 
+def follow(base: str, argv: Sequence[str]) -> int:
+    """`tail` would follow a link of the container to any file of the host."""
+    folder, path, offset, inode = argv[0], argv[0] + argv[1], int(argv[2]), None
+    while True:
+        with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+            stack.callback(os.close, found := os.open(path, os.O_PATH))
+            link, status = f"/proc/self/fd/{found}", os.fstat(found)
+            if os.readlink(link).startswith(folder) and stat.S_ISREG(status.st_mode):
+                offset = offset if inode in (None, status.st_ino) and offset <= status.st_size else 0
+                inode, file = status.st_ino, stack.enter_context(open(link, "rb"))
+                while chunk := os.pread(file.fileno(), 1 << 16, offset):
+                    offset += os.write(1, chunk)
+        time.sleep(FOLLOW_PERIOD_S)
+
+
 def main(base: str, verb: str, *argv: str) -> NoReturn:
-    status = {"run": run, "exec": execute}[verb](base, argv)
+    status = {"run": run, "exec": execute, "follow": follow}[verb](base, argv)
     sys.stderr.flush()
     if status < 0:  # die of the same signal
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

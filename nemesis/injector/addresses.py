@@ -27,6 +27,7 @@ import json
 import os
 import re
 import socket
+import stat
 import struct
 from collections.abc import Iterable
 from typing import Any
@@ -101,7 +102,7 @@ class OwnAddress:
             return definition
         for path in self.files:
             with contextlib.suppress(FileNotFoundError):
-                if not os.path.islink(path) and os.path.getsize(path) <= FILE_MAX_BYTES:
+                if stat.S_ISREG(os.lstat(path).st_mode) and os.path.getsize(path) <= FILE_MAX_BYTES:
                     text = _read(path)
                     _rewrite(path, text if "\0" in text else replace_addresses(text, self._earlier, self.current))
         followed: dict[str, Any] = _replaced(definition, self._earlier, self.current)

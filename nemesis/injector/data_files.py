@@ -4,6 +4,7 @@ The rules:
 
 1.  The directory lies below the run's own folder, and no part of the way there is a link.  Links in it are copied and
     deleted as links.  A file with a second name is never changed, and another file system in it is refused.
+    A running server may put a link in place of a folder, so a copy checks the way to each entry again.
 2.  The files that the run installed there, such as `myid`, are no data: nothing here copies, changes or deletes them.
 3.  A copy keeps owners, modes, times and holes.  It has at most FILES_MAX files and BYTES_MAX bytes of content.
 4.  Servers allocate their logs in advance, so a file's *content* ends at its last byte that is not zero.
@@ -72,7 +73,8 @@ class DataDirectory:
             changed = changes(copied, listing)
             if not changed:
                 return True
-            _delete(copy, {name: copied[name] for name in changed if name in copied and not _stays(name, listing)})
+            stale = [name for name in changed if name in copied and not _stays(name, copied, listing)]
+            _delete(copy, {name: copied[name] for name in stale})
             yield from _copy(self.path, copy, {name: listing[name] for name in changed if name in listing})
             copied = listing
         return False
@@ -169,8 +171,8 @@ def _sizes(listing: Listing) -> dict[str, int]:
     return {name: status.st_size for name, status in listing.items()}
 
 
-def _stays(name: str, listing: Listing) -> bool:
-    return name in listing and stat.S_ISDIR(listing[name].st_mode)
+def _stays(name: str, *listings: Listing) -> bool:
+    return all(name in listing and stat.S_ISDIR(listing[name].st_mode) for listing in listings)
 
 
 def _matches(name: str, pattern: str | None) -> bool:
@@ -198,17 +200,25 @@ def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
                 yield os.path.relpath(path, root), status
 
 
+def _below(root: str, name: str) -> str:
+    """The real path of an entry.  Raises FileNotFoundError if a link lies on the way to it."""
+    path = os.path.join(os.path.realpath(root), name)
+    if os.path.realpath(os.path.dirname(path)) != os.path.dirname(path):
+        raise FileNotFoundError(path)
+    return path
+
+
 def _delete(root: str, listing: Listing) -> None:
     for name in sorted(listing, reverse=True):
         with contextlib.suppress(FileNotFoundError):
-            (shutil.rmtree if stat.S_ISDIR(listing[name].st_mode) else os.unlink)(os.path.join(root, name))
+            (shutil.rmtree if stat.S_ISDIR(listing[name].st_mode) else os.unlink)(_below(root, name))
 
 
 def _copy(source: str, target: str, listing: Listing) -> Steps:
     budget = BYTES_MAX
     for name, status in listing.items():
-        old, new = os.path.join(source, name), os.path.join(target, name)
         with contextlib.suppress(FileNotFoundError):  # the server has deleted it, which the next pass notices
+            old, new = _below(source, name), _below(target, name)
             if stat.S_ISDIR(status.st_mode):
                 os.makedirs(new, exist_ok=True)
             elif stat.S_ISLNK(status.st_mode):
@@ -231,6 +241,8 @@ def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, 
     """Returns the number of bytes written."""
     written = 0
     with opened(source, os.O_RDONLY) as old, opened(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as new:
+        if os.readlink("/proc/self/fd/%d" % old) not in (source, source + " (deleted)"):
+            raise FileNotFoundError(source)
         size = os.fstat(old).st_size
         os.ftruncate(new, size)
         for offset in chunks(old, size):

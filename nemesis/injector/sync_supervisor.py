@@ -43,7 +43,7 @@ import time
 from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector import durable_calls, linux, seccomp
-from onethrone.nemesis.injector.container import Layers
+from onethrone.nemesis.injector.container import Layers, is_inside
 from onethrone.nemesis.injector.data_files import DataDirectory
 from onethrone.nemesis.injector.seccomp import Call
 from onethrone.nemesis.injector.unsynced import UnsyncedWrites
@@ -183,7 +183,7 @@ class Supervisor:
     # ---- the wrapper and the injector ----
 
     def _on_wrapper(self) -> None:
-        """Take the listener of a new start.  Anybody can send to the door, so the sender must descend from us."""
+        """Take the listener of a new start.  Anybody can send to the door, so the sender must be our wrapper."""
         text, ancillary, _, address = self._door.recvmsg(256, socket.CMSG_SPACE(12) + socket.CMSG_SPACE(4))
         fields = {kind: struct.unpack("%di" % (len(data) // 4), data) for _, kind, data in ancillary}
         descriptors = fields.get(socket.SCM_RIGHTS, ())
@@ -200,6 +200,8 @@ class Supervisor:
             self._door.sendto(b".", address)
 
     def _is_ours(self, pid: int) -> bool:
+        if is_inside(pid):
+            return False
         with contextlib.suppress(ProcessLookupError):
             while pid != self._injector:
                 pid = linux.read_process(pid).parent

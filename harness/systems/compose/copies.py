@@ -127,12 +127,26 @@ def listing(path: Path) -> list[str] | None:
     document, header = parsed
     try:
         model = msgspec.convert(document, Model)
-    except msgspec.ValidationError:
+        if _hides_mounts(model, document):
+            return None
+    except (msgspec.ValidationError, RecursionError):
         return None
     lines = [f"service {name}: {line}" for name in model.services for line in _service_lines(model, name, header)]
     if header.variables:
         lines += [f"takes {join_with_and(header.variables)} from your environment, or else from {header.origin}"]
     return lines
+
+
+def _hides_mounts(model: Model, document: dict[str, Any]) -> bool:
+    """Whether a variable could become a key or a part of a mount, so that a list would miss a file that is read."""
+    parts = [(mount, content.file) for name in model.services for _, mount, content in model.mounts_of(name)]
+    return "${" in repr(parts) or _has_variable_key(document)
+
+
+def _has_variable_key(value: Any) -> bool:
+    if isinstance(value, dict):
+        return any("${" in key or _has_variable_key(item) for key, item in value.items())
+    return isinstance(value, list) and any(map(_has_variable_key, value))
 
 
 def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:

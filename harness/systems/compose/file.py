@@ -162,9 +162,11 @@ def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) ->
     """Raises UsageError with all that is refused."""
     try:
         whole = msgspec.convert(resolved, Model, strict=False)
+        refused = [finding for finding in keys.findings(resolved) if finding.rule.treatment == "refused"]
     except msgspec.ValidationError as error:
         raise UsageError(f"Onethrone cannot use this value: {error}", where=str(path)) from None
-    refused = [finding for finding in keys.findings(resolved) if finding.rule.treatment == "refused"]
+    except AttributeError:  # `config` prints tables where `findings` expects them, but a copy may hold anything
+        raise UsageError("its `networks` or `volumes` are no tables", where=str(path)) from None
     _refuse(path, [*refused, *_mount_problems(whole, saved), *_name_problems(whole)])
     containers = [own for name in whole.services for own in whole.containers_of(name)]
     if not 0 < len(containers) <= model.SERVICES_MAX:

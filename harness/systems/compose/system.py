@@ -12,6 +12,7 @@ The rules:
 1.  The members log at their default level, so no promise is judged that needs more.
 2.  Without known timeouts, a promise about time is only measured, unless the file claims it with a bound.
 3.  A system of the catalog brings its poll and its clients.  They run on the host, since an image may lack their tools.
+    So their scripts lie outside the working directory, to which a container may write.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts"),
+    *("name", "boot_s", "settings", "shortest_timeouts", "files"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -137,17 +138,28 @@ def formats() -> list[LogFormat]:
     return [*by_name.values(), *map(registry.log_format, others)]
 
 
+def _catalog_file(file: SystemFile) -> Path | None:
+    """Its system's file in the catalog, if the members answer that file's poll."""
+    answers = file.system in known.INSPECTORS and file.assumed is not None and not file.assumed.no_bounds
+    return registry.file_of(file.system) if answers else None
+
+
+def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
+    """Rule 3: further `ServerSpec.files`."""
+    if (path := _catalog_file(file)) is None:
+        return {}
+    entries = schema.read_document(path)["files"].items()
+    return {name: (path.parent / entry["from"]).read_bytes for name, entry in entries if isinstance(entry, dict)}
+
+
 def _with_catalog(document: Document, file: SystemFile) -> Document:
-    """Rule 3: the document on top of its system's file in the catalog, if the members answer that file's poll."""
-    path = registry.file_of(file.system) if file.system in known.INSPECTORS else None
-    if path is None or file.assumed is None or file.assumed.no_bounds:
+    """Rule 3: the document on top of its system's file in the catalog."""
+    if (path := _catalog_file(file)) is None or file.assumed is None:
         return document
     base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
     for table, key in ((base["poll"], "command"), (base["clients"], "command"), (base, "step_down")):
-        table[key] = _ON_HOST + shlex.quote(table[key]) if key in table else ""
-    scripts = {name: entry["from"] for name, entry in base["files"].items() if isinstance(entry, dict)}
+        table[key] = _ON_HOST + shlex.quote(f"cd .. && {table[key]}") if key in table else ""
     tables = {
-        "files": {name: {"from": str(path.parent / source)} for name, source in scripts.items()},
         "programs": programs.used_by(base["programs"], base["start"], []),
         "claims": base["claims"],
         "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
@@ -300,7 +312,7 @@ class ComposeSystem(TomlSystem):
         one, own, file = self._members[host], super().server(host), self._file
         server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
         if (built_in := self._built_in(host)) is None:
-            return server
+            return replace(server, files={**server.files, **_catalog_scripts(file)})
         base, assumed = built_in.server(host), self._assumed
         if not (assumed.no_clients or file.clients):
             server = _with_commands_of(base, server, steps_down=file.system in known.STEP_DOWN_OPENLY)

@@ -341,8 +341,9 @@ class TerminalSource(Source):
 class FileSource(Source):
     """A log file of the candidate's own.  It may appear late, and be replaced or truncated."""
 
-    def __init__(self, path: str, user: int | None) -> None:
+    def __init__(self, path: str, user: int | None, within: str = "") -> None:
         super().__init__(-1)
+        self._within = within
         self._path = path
         self._user = user
         if self._open():
@@ -360,7 +361,7 @@ class FileSource(Source):
             return True
 
     def _open(self) -> bool:
-        """We may be root, so we open only what the candidate's user could read."""
+        """We may be root, so we open only what the candidate's user could read, and what lies `within`."""
         try:
             descriptor = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         except OSError:
@@ -369,6 +370,7 @@ class FileSource(Source):
         usable = stat.S_ISREG(status.st_mode) and bool(
             self._user in (None, 0, status.st_uid) or status.st_mode & stat.S_IROTH
         )
+        usable = usable and os.readlink(f"/proc/self/fd/{descriptor}").startswith(self._within)
         if usable:
             descriptor, self._descriptor = self._descriptor, descriptor
         if descriptor >= 0:
@@ -386,7 +388,8 @@ class Reader:
         self._folder = acts.Folder(self._record, config["lease_s"])
         self._dater = acts.Dater(self._folder, self._record, self._heartbeat)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
-        self._sources = [*(FileSource(path, commands.credentials.get("user")) for path in paths), TerminalSource()]
+        user, within = commands.credentials.get("user"), commands.folder_of_container
+        self._sources = [*(FileSource(path, user, within) for path in paths), TerminalSource()]
         self._heartbeats = open_heartbeats(commands)
         os.lockf(self._heartbeats, os.F_LOCK, 0)
         self._heartbeat_ns = 0

@@ -25,7 +25,8 @@ The rules:
     that, because it then has the mark of a helper (`nemesis.injector.families`).  No daemon outlives the server.
 4.  A server is killed if its log exceeds LOG_MAX bytes.  The answers to polls count, too.
 5.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
-    What is left for the host runs as root, who alone can enter the container.
+    What is left for the host runs as root, who alone can enter the container.  The container may write to the
+    working directory, so that is then not HOME, and no link in it is followed out of it.
 """
 
 from __future__ import annotations
@@ -88,6 +89,8 @@ class Commands:
         """It exists from the first start on."""
         self._initialized_file = os.path.join(self.base, "initialized")
         self.container = _container(self.base) if self.config.get("container") else None
+        self.folder_of_container = os.path.join(os.path.realpath(self.folder), "") if self.container else ""
+        """How the real path of each file begins that we may read for a container."""
         self.credentials = self._credentials()
 
     def _credentials(self) -> dict[str, Any]:
@@ -117,6 +120,8 @@ class Commands:
         path = self.folder
         for part in name.split("/"):
             path = os.path.join(path, part)
+            if self.container and os.path.islink(path):
+                os.unlink(path)
             os.makedirs(path, exist_ok=True)
             self.chown(path)
             if self.container:
@@ -159,7 +164,7 @@ class Commands:
         return bool(self.config.get("init")) and not os.path.exists(self._initialized_file)
 
     def environment(self) -> dict[str, str]:
-        variables = {**os.environ, "HOME": self.folder, **self.config.get("env", {})}
+        variables = {**os.environ, "HOME": self.base if self.container else self.folder, **self.config.get("env", {})}
         return {**variables, "ONETHRONE_HOST_VARIABLES": " ".join(variables)} if self.container else variables
 
     def shell(self, script: str, starts: bool = False) -> list[str]:
@@ -243,6 +248,8 @@ class Commands:
         except OSError:
             size = 0
         argv = ["tail", "-F", "-s", str(FOLLOW_PERIOD_S), "-c", f"+{size + 1}", "--", name]
+        if self.container:
+            argv = self.container.follower(self.folder_of_container, name, size)
         lines = self.spawn(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL).stdout
         threading.Thread(target=_copy_lines, args=(lines,), daemon=True).start()
 

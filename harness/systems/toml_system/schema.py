@@ -199,6 +199,8 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
 
 def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     yield from out_of_range(system)
+    if system.assumed is not None:
+        yield from out_of_range(system.assumed, "assumed")
     if system.clients is not None:
         yield from _client_problems(system.clients)
     yield from name_problems(system.name)

@@ -166,6 +166,32 @@ def test_a_copy_catches_up_with_a_server_that_writes(tmp_path: Path) -> None:
     assert {path.name: path.read_text() for path in (tmp_path / "copy").iterdir()} == {"big": "small", "new": "old"}
 
 
+def test_a_copy_follows_no_link_that_a_running_server_swaps_with_a_folder(tmp_path: Path) -> None:
+    data, victim, copy = tmp_path / "data", tmp_path / "victim", tmp_path / "copy"
+    for folder in (data / "sub/reads", victim):
+        folder.mkdir(parents=True)
+        (folder / "file").write_text(folder.name)
+    (data / "sub/big").write_bytes(b"x" * data_files.CHUNK_BYTES)
+    (data / "writes").symlink_to(victim)
+    copying = data_files.DataDirectory(str(tmp_path), {"path": "data"}).copy_to(str(copy))
+    next(copying)  # it has copied `writes`, and listed `sub/reads/file`
+    (data / "sub/reads").rename(tmp_path / "away")
+    (data / "writes").rename(data / "sub/reads")
+    (data / "writes").mkdir()
+    (data / "writes/planted").touch()
+    list(copying)
+    assert (os.listdir(victim), os.listdir(copy / "writes")) == (["file"], ["planted"])
+
+
+def test_a_copy_reads_through_no_link(tmp_path: Path) -> None:
+    for name in ("data", "victim", "copy", "copy/folder"):
+        (tmp_path / name).mkdir()
+    (secret := tmp_path / "victim/file").touch()
+    (tmp_path / "data/folder").symlink_to(secret.parent)  # it was a folder when it was listed
+    list(data_files._copy(str(tmp_path / "data"), str(tmp_path / "copy"), {"folder/file": secret.stat()}))
+    assert os.listdir(tmp_path / "copy/folder") == []
+
+
 def test_damage_lands_in_the_content_of_a_file_that_matters(injector: Injector) -> None:
     for name in ("next.tmp", "LOCK"):
         (injector.data / name).write_bytes(LOG * 100)

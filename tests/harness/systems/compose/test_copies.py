@@ -76,13 +76,28 @@ def test_a_forged_copy_is_refused(tmp_path: Path, service: dict[str, Any], mount
         file.read(path)
 
 
+def test_a_copy_without_tables_is_refused(tmp_path: Path) -> None:
+    path = write_copy(tmp_path / "compose.yaml", {})
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"networks": 3}))
+    with pytest.raises(UsageError, match="no tables"):
+        file.read(path)
+
+
+@pytest.mark.parametrize("service", [bind("${HOME}/x"), {"${KEY}": bind("/srv/x")["volumes"]}])
+def test_a_copy_that_hides_a_mount_behind_a_variable_is_not_summed_up(tmp_path: Path, service: dict[str, Any]) -> None:
+    path = write_copy(tmp_path / "compose.yaml", service, variables=["HOME", "KEY"], mounts={"${HOME}/x": {}})
+    assert copies.listing(path) is None
+
+
 @pytest.mark.parametrize("system", ["compose.yaml", "thing.toml", "written.yml"])
-@pytest.mark.parametrize("flags", [(), ("--dry-run",), ("--dry-run", "--trust")])
+@pytest.mark.parametrize("flags", [(), ("--dry-run",), ("--dry-run", "--trust"), ("--dry-run", "--schedule=f.json")])
 def test_a_foreign_compose_file_is_listed_and_not_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], system: str, flags: tuple[str]
 ) -> None:
     monkeypatch.setattr(tools, "command", lambda name: pytest.fail(f"{name} was run"))
     monkeypatch.setenv("AWS_SECRET", "yours-alone")
+    monkeypatch.chdir(tmp_path)
+    Path("f.json").write_text('{"faults": []}')
     service = {"command": ["steal", "${AWS_SECRET}"], **bind("/srv/private")}
     for name in ("compose.yaml", "thing.files/compose.yaml"):
         write_copy(tmp_path / name, service, variables=["AWS_SECRET"])

@@ -87,6 +87,13 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
     assert (judged(path)["convergence"], profile(path).default_port) == (50.5, 4646)
 
 
+def test_no_container_can_replace_a_script_of_the_catalog(compose: Path, tmp_path: Path) -> None:
+    path = system_file(compose, tmp_path, 'system = "nomad"\ninit = "true"\nassumed = {}\n')
+    server = registry.create(str(path), None, Ensemble({f"n{n}": Node(f"n{n}", n) for n in (1, 2, 3, 4)})).server("n1")
+    contents = server.read_files()
+    assert (json.loads(contents["commands.json"])["files"], "client.py" in contents) == ({}, True)
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
@@ -94,6 +101,7 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
         ('start = "db"', "has no effect beside compose"),
         (ETCD + 'settings.program = "/bin/sh"', "needs a number"),
         (ETCD.replace("3000", "0"), "election_ms"),
+        (ETCD.replace("1379", "99999"), "client_ports"),
     ],
 )
 def test_mistakes_are_named(compose: Path, tmp_path: Path, text: str, problem: str, capsys: Capture) -> None:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
+import subprocess
 import tarfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Container, Volume
+from onethrone.harness.systems.toml_system.commands_on_host import Commands
 from tests.harness.systems.images.launching import DEADLINE_S, Installed, install
 from tests.support import images
 from tests.support.lab_runs import until
@@ -112,6 +116,38 @@ def test_root_in_a_container_cannot_undo_a_fault_or_reach_a_device(tmp_path: Pat
 
 def test_reopening_stdout_does_not_empty_the_log(tmp_path: Path) -> None:
     assert installed(tmp_path).shell("echo first; gosu app sh -c 'echo second > /dev/stderr'") == "first\nsecond"
+
+
+def test_a_flood_of_output_is_dropped_and_the_container_goes_on(tmp_path: Path) -> None:
+    thing = installed(tmp_path)
+    (log := thing.folder / "server.log").touch()
+    os.truncate(log, container_on_host.LOG_BYTES_MAX - 10)
+    assert thing.start("head", "-c", "1000000", "/dev/zero").wait(DEADLINE_S) == 0
+    assert log.stat().st_size == container_on_host.LOG_BYTES_MAX
+
+
+def test_no_link_leads_the_host_out_of_the_working_directory(tmp_path: Path) -> None:
+    thing, victim = installed(tmp_path), tmp_path / "victim"
+    (data := thing.folder / "data").mkdir()
+    victim.mkdir(0o700)
+    (victim / "log").write_text("of the machine\n")
+    (data / "conf").symlink_to(victim)
+    (path := thing.folder / "commands.json").write_text('{"container": true, "files": {"conf/ours": ""}}')
+    commands = Commands(str(path))
+    assert commands.container is not None
+    assert commands.environment()["HOME"] != str(data)
+    argv = commands.container.follower(commands.folder_of_container, "conf/log", 0)
+    with subprocess.Popen(argv, stdout=subprocess.PIPE) as follower:
+        try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                follower.wait(0.5)  # its chance to follow the link
+            commands.create_files()
+            (data / "conf/log").write_text("of the container\n")
+            assert follower.stdout is not None
+            assert follower.stdout.readline() == b"of the container\n"
+        finally:
+            follower.kill()
+    assert (victim.stat().st_mode & 0o777, os.listdir(victim)) == (0o700, ["log"])
 
 
 def test_the_launcher_ends_as_process_one_does(tmp_path: Path) -> None:
