@@ -172,15 +172,15 @@ def test_a_copy_follows_no_link_that_a_running_server_swaps_with_a_folder(tmp_pa
         folder.mkdir(parents=True)
         (folder / "file").write_text(folder.name)
     (data / "sub/big").write_bytes(b"x" * data_files.CHUNK_BYTES)
-    (data / "writes").symlink_to(victim)
+    (data / "link").symlink_to(victim)
     copying = data_files.DataDirectory(str(tmp_path), {"path": "data"}).copy_to(str(copy))
-    next(copying)  # it has copied `writes`, and listed `sub/reads/file`
+    next(copying)  # it has copied `link`, and listed `sub/reads/file`
     (data / "sub/reads").rename(tmp_path / "away")
-    (data / "writes").rename(data / "sub/reads")
-    (data / "writes").mkdir()
-    (data / "writes/planted").touch()
+    (data / "link").rename(data / "sub/reads")
+    (data / "link").mkdir()
+    (data / "link/planted").touch()
     list(copying)
-    assert (os.listdir(victim), os.listdir(copy / "writes")) == (["file"], ["planted"])
+    assert (os.listdir(victim), os.listdir(copy / "link")) == (["file"], ["planted"])
 
 
 def test_a_copy_reads_through_no_link(tmp_path: Path) -> None:
