@@ -397,6 +397,21 @@ def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(
     assert ensemble.steps(end_time, leader)
 
 
+@pytest.mark.parametrize("answer", ["nxdomain", "timeout", "stale"])
+def test_a_server_that_restarts_stays_out_while_its_lookups_go_wrong(answer: str) -> None:
+    ensemble = Ensemble(servers=3)
+    leader = ensemble.settle()
+    follower = next(host for host in ensemble.world.hosts if host != leader)
+    ensemble.run_faults(
+        Fault("f1", "dns", 1.0, 8.0, follower, "", {"answer": answer}), Fault("f2", "kill", 2.0, 0.5, follower)
+    )
+    ensemble.until(lambda: ensemble.is_over("f2"))
+    ensemble.run(4)
+    assert not ensemble.observer.converged(list(ensemble.world.hosts))
+    ensemble.until(lambda: ensemble.is_over("f1"))
+    assert ensemble.settle() == leader
+
+
 def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, since: int) -> None:
     end = ensemble.world.now
     if effect_name in ("down", "paused"):
@@ -406,8 +421,8 @@ def assert_taken(ensemble: Ensemble, kind: str, effect_name: str, whom: Any, sin
         assert all(ensemble.deliveries(since, b, a) == [] for a, others in whom.items() for b in others)
     elif effect_name in ("disk", "data"):
         assert whom  # what a server does then has a test of its own
-    elif effect_name == "cpu":
-        assert whom  # its rhythm has a test of its own
+    elif effect_name in ("cpu", "names"):
+        assert whom  # its rhythm, or what becomes of a dial, has a test of its own
     elif kind == "host-clock":
         assert all(ensemble.steps(since, host) for host in whom), "our server waits by the monotonic clock"
     elif effect_name == "clock":
