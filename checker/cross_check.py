@@ -27,6 +27,7 @@ from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, RoleInterval, followed_times
 from onethrone.checker.results import Reason, seconds
 from onethrone.checker.schema import RunOp, StatusAnswer
+from onethrone.checker.wrong_names import CACHED
 
 QUOTE_CHARS = 200
 """Maximum number of characters that a reason quotes of a line."""
@@ -172,6 +173,9 @@ class SuspectedViolation:
         if host in self.unmatched:
             proof += f", and {host} logged a line that no pattern matched: {self.unmatched[host]!r}"
         advice = cluster.run.reports_from or "how its log is parsed"
+        faults = cluster.fault_state.names.causes(cluster.run.ensemble, 0, self.until)
+        if stale := [one for one in faults if one["lookups"].get("answer") in ("stale", CACHED)]:
+            advice += f", and whether it took one server for another after {stale[0]['f']} {stale[0]['fault']}"
         times = f"for {seconds(self.until - self.since)} s starting at {seconds(self.since)} s"
         return Reason("contradicted", f"{subject} {times}, but {proof}; check {advice}", (host,))
 

@@ -58,6 +58,7 @@ from onethrone.checker.schema import (
     InvalidValue,
     Phase,
     RunOp,
+    ServiceExit,
     Started,
     State,
     Stopped,
@@ -209,6 +210,8 @@ class Dispatcher:
             self._add_group(op.value.group, op.time)
         elif type(op.value) is GroupLabel:
             self.labels[op.value.group] = op.value.label
+        elif type(op.value) is ServiceExit:
+            self.facts.service_exits.setdefault(op.value.service, op.time)
         else:
             self._sort(op)
 

@@ -9,6 +9,7 @@ A history that tested nothing is never valid.  It is unknown when
 *   it has no `end`, so the run was cut off; the promises are still judged up to the cut;
 *   the run ended early (`end` with `complete: false`);
 *   no promise is judged;
+*   a system that `must_recover` has no bound, and had no leader throughout full recovery;
 *   its faults are not known, because it was made from logs;
 *   events of a host are missing, lines are missing, or ops arrived too late to be sorted.
 
@@ -21,7 +22,7 @@ Each promise declares what its violations rest on (`Promise.rests_on`).
     events of its server are missing.  For liveness, events of any voter count.  Missing lines and late ops may belong
     to any server.
 *   A liveness violation is withdrawn when a voter was impaired, for example by a missing route between hosts.
-    So is it, and a crash, when a service has exited by itself (`checker.services`).
+    So is it, and a crash, after a service has exited by itself (`checker.services`).
 *   A violation that takes two reports to be of one leadership is withdrawn when events of its host are missing, since
     one of those may have ended it.
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
@@ -36,7 +37,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterable, Mapping
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, services
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import History, Process
 from onethrone.checker.intervals import FOREVER
@@ -56,6 +57,7 @@ GIVE_UP_S = 10
 NO_FAULT = "no fault was verified"
 NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
 UNDISTURBED = Reason("undisturbed", "the faults only cut clients off, and no client ran, so they tested nothing")
+STAYED_LEADERLESS = Reason("no-recovery", "nobody led in full recovery, and no bound says how long that may take")
 FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
 
 WHY_CHARS = 200
@@ -158,6 +160,7 @@ def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, l
     for violation in result.violations:
         servers = violation.servers
         gap = next((gaps[host] for host in (voters if liveness else servers) if host in gaps), None)
+        gap = gap or (services.failure(facts.service_exits, violation.time) if liveness else None)
         needs_order = proof == "order" and len(servers) == 1 < len(violation.ops)
         joined = proof == "adjacency" and len(violation.ops) > 1
         if gap is not None and (proof == "absence" or joined):

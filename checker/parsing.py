@@ -41,6 +41,7 @@ from onethrone.checker.schema import (
     Recovered,
     Repaired,
     RunOp,
+    ServiceExit,
     Started,
     Starved,
     State,
@@ -55,6 +56,7 @@ _CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "phase": Phase,
     "group": GroupOp,
     "label": GroupLabel,
+    "service-exited": ServiceExit,
     "end": End,
 }
 _SERVER_OPS: dict[str, type[msgspec.Struct]] = {

@@ -31,8 +31,8 @@ class RunFacts:
         """After the last op, a reason for each host whose events may be incomplete."""
         self.impaired: dict[str, Reason] = {}
         """After the last op, a reason for each host whose server the environment kept from taking part."""
-        self.blameless: dict[str, Reason] = {}
-        """After the last op, a reason for each host whose outage or crash a service may have caused."""
+        self.service_exits: dict[str, int] = {}
+        """By service, when it first exited by itself after the set-up, in ns (`checker.services`)."""
         self._spans: list[tuple[int, int]] = []
         self._lasting_since: dict[str, int] = {}
         """The finished `fault_spans`, and by fault the start of the others."""
@@ -49,7 +49,7 @@ class RunFacts:
     @property
     def liveness_gaps(self) -> dict[str, Reason]:
         """By host, why it cannot be accused of missing a bound."""
-        return {**self.blameless, **self.impaired, **self.gaps}
+        return {**self.impaired, **self.gaps}
 
     def after_lost_sync(self, time: int, index: int) -> bool:
         """Whether a disk may have lost synced data before this time, in ns, or before the op with this index."""

@@ -224,6 +224,8 @@ class RunOp(msgspec.Struct, dict=True):
     """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
     client_timeout_s: Bound | None = None
     """How long a client waits for an answer.  A run that states it has clients that try to write all the time."""
+    must_recover: bool = False
+    """Whether the system should elect a leader even if `convergence` is unjudged, since only its bound is unknown."""
     standing_leader: bool = True
     """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
     stated_strict_epochs: bool | None = msgspec.field(default=None, name="strict_epochs")
@@ -621,6 +623,12 @@ class Stream(msgspec.Struct):
 
     sent: Count | None = None
     received: Count | None = None
+
+
+class ServiceExit(msgspec.Struct):
+    """The value of `service-exited`: the first time that a service exited by itself after the set-up."""
+
+    service: str
 
 
 class ServiceEnd(msgspec.Struct, omit_defaults=True):

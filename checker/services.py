@@ -1,23 +1,29 @@
 """What a verdict makes of services, and of the time in which a run set its cluster up (docs/judging.md, "Services").
 
-A service, such as a proxy or the store of Patroni, is in no ensemble, and no promise is about it.  The op `end` lists
-the services.  Nobody knows which of them the servers need.  So if one has exited by itself after the set-up, the
-violations of liveness and of `no-crash` are withdrawn.  A run without such a violation stays valid, and says so.
+A service, such as a proxy or the store of Patroni, is in no ensemble, and no promise is about it.  Nobody knows which
+services the servers need, or what a restart has made one forget.  So once one has exited by itself after the set-up,
+later violations of liveness and of `no-crash` are withdrawn.  A run without such a violation stays valid, and says so.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Final
 
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, format_duration
+from onethrone.checker.results import Reason, format_duration, seconds
 from onethrone.checker.schema import End, ServiceEnd
 
+NOTICE_NS: Final = 5 * 10**9
+"""For how long a service may have been failing when we hear of its exit."""
 
-def failure(end: End | None) -> Reason | None:
-    """Returns why a service may be to blame for an outage or a crash; None if none is."""
-    exits = (_describe_exits(name, one) for name, one in (end.services if end else {}).items() if one.exits)
-    return next((Reason("service-exited", f"the service {text}") for text in exits), None)
+
+def failure(exits: Mapping[str, int], time: int) -> Reason | None:
+    """Returns why a service may be to blame for a violation at this time, in ns.  `exits`: see `RunFacts`."""
+    for name, exited_at in exits.items():
+        if time >= exited_at - NOTICE_NS:
+            return Reason("service-exited", f"the service {name} exited by itself at {seconds(exited_at):.1f} s")
+    return None
 
 
 def describe(end: End | None) -> str:

@@ -282,7 +282,6 @@ def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[
     facts.gaps, reasons = inconclusive.missing_events(
         run, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
     )
-    facts.blameless = dict.fromkeys(run.ensemble, failure) if (failure := services.failure(facts.end)) else {}
     facts.impaired = inconclusive.impaired_hosts(run, facts.end)
     return [*([] if run.faults_known else [inconclusive.FAULTS_UNKNOWN]), *reasons, *facts.impaired.values()]
 
@@ -353,6 +352,9 @@ def _vacuity_reasons(dispatcher: Dispatcher, run: RunOp, results: dict[str, Resu
         if not (results["durability"].stats.get("creates") or dispatcher.has_custom_ok):
             inconclusive.note_undisturbed(results["convergence"], dispatcher.facts)
         reasons = inconclusive.vacuity_reasons(results, dispatcher.facts, dispatcher.clusters)
+        stayed_leaderless = any(isinstance(one, Convergence) and one.stayed_leaderless for one in dispatcher.checkers)
+        if stayed_leaderless and run.must_recover and not results["convergence"].judged:
+            reasons.append(inconclusive.STAYED_LEADERLESS)
     else:
         reasons = inconclusive.lease_vacuity_reasons(dispatcher.lease_record, dispatcher.facts)
     is_judged = any(result.judged and not catalog.promises()[name].presumed for name, result in results.items())

@@ -20,7 +20,8 @@ The rules:
 2.  It does so only if both the host that asked and the one that it looked up are among those that wait.  A leader
     steps down by itself, so that bound never grows.
 3.  A host that looked nothing up during the fault had no wrong names, and one that looked up only others' did not lack
-    its own.  Its other links stay gray: one lookup that hangs may have held up the rest.
+    its own.  A lookup that fails at once touches no other link.  After any other answer, all of the host's links stay
+    gray: a lookup that hangs may have held up the rest, and a stale address may lead to a third host.
 4.  With a lease, the allowance is longer by the length of the fault: clients of a store back off.
 5.  The clock of a host's boot stands while it gets wrong answers, and during their allowance.
 
@@ -69,11 +70,14 @@ def drop_unasked(step: FaultOp, steps: list[FaultOp], stop: FaultOp, effects: Ef
     """Applies rule 3, in place, to one of the `steps` of a fault that has come to this `stop`."""
     asks, looked_up = step.asks or {}, stop.looked_up or {}
     owners = {name: host for each in steps if each.lookups for name, host in each.lookups.names.items()}
+    answers = {each.lookups.answer for each in steps if each.lookups}
     met = {}
     for asker, hosts in asks.items():
         names = looked_up.get(asker)
-        spares_own = names is not None and all(owners.get(name, asker) != asker for name in names)
-        if names != [] and (kept := [host for host in hosts if not (spares_own and host == asker)]):
+        spared: set[str] = set()
+        if names is not None and all(name in owners for name in names):
+            spared = {*(hosts if answers <= {"nxdomain", "servfail"} else [asker])} - {owners[name] for name in names}
+        if names != [] and (kept := [host for host in hosts if host not in spared]):
             met[asker] = kept
     step.effects_after = step.effects_after & ~effects.parse([{"names": asks}]) | effects.parse([{"names": met}])
     step.asks, step.met_nothing = met or None, not step.effects_after

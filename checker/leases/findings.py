@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from onethrone.checker import services
 from onethrone.checker.history import Op
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.leases.spans import Span
@@ -62,6 +63,8 @@ class Findings:
             rests_on: The hosts whose events must be complete; by default its servers.
         """
         doubt = doubt or self._gap(rests_on or violation.servers)
+        if doubt is None and self._is_liveness:
+            doubt = services.failure(self._facts.service_exits, violation.time)
         lasted = violation.until if violation.until is not None and not self._is_liveness else violation.time
         if doubt is None and self._facts.after_lost_sync(lasted, -1):
             doubt = DISK_LIED

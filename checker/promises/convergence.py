@@ -212,6 +212,8 @@ class Convergence:
         self.bound_ns = bound_ns(cluster.run)
         self.account = TimeAccount(cluster, self.bound_ns)
         self.name_outages = NameOutages(cluster, self.bound_ns)
+        self.stayed_leaderless = False
+        """Whether full recovery has begun, and nobody has led since."""
         self.apart, self.gray = Tally(), Tally()
         """Of the windows of `convergence`, and of those of `gray-failures`."""
         self.window: Window | None = None
@@ -239,6 +241,8 @@ class Convergence:
         cluster = self.cluster
         self.account.feed(op)
         self.name_outages.update()
+        begins_recovery = op.f == "phase" and cluster.fault_state.phase == "everyone"
+        self.stayed_leaderless = (self.stayed_leaderless or begins_recovery) and not self.account.has_leader
         if op.f != "state":
             self._note_intervention(op)
         if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):

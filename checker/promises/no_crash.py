@@ -6,7 +6,7 @@ The rules.  The first that applies to a `stopped` decides:
 2.  It is by design if the system declares it, and a fault that permits it is active or has just ended, or the
     run is stopping its servers.
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
-    So is an exit of rule 5, in a run in which a service has exited by itself.
+    So is an exit of rule 5, after a service has exited by itself.
 4.  It is explained if the server has not rejoined since a fault of rule 1.
 5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
 
@@ -24,6 +24,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, ClassVar, Final, NamedTuple
 
+from onethrone.checker import services
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op
@@ -220,8 +221,12 @@ class ExitRecord:
         if self.cluster.fault_state.phase is None and not is_complete:  # the servers never came up; the run says why
             return []
         exits = [one for one in self.unexplained if not self._may_be_shutdown(one, is_complete, facts)]
-        doubt = "in-doubt" if self.cluster.lines_missing else "service-exited" if facts.blameless else ""
-        return [one._replace(doubt=one.doubt or doubt) for one in exits]
+        return [one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits]
+
+    def _later_doubt(self, one: Exit, facts: RunFacts) -> str:
+        if self.cluster.lines_missing:
+            return "in-doubt"
+        return "service-exited" if services.failure(facts.service_exits, one.op.time) else ""
 
     def _may_be_shutdown(self, one: Exit, is_complete: bool, facts: RunFacts) -> bool:
         stopped: Stopped = one.op.value

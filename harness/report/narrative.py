@@ -53,6 +53,8 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
     if op.f == "phase":
         phase = str(value.get("phase"))
         return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
+    if op.f == "service-exited":
+        return f"the service {value.get('service')} exits"
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}

@@ -13,6 +13,7 @@ nothing else).
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -23,6 +24,7 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms
+from onethrone.harness import HarnessError
 from onethrone.harness.common import signals
 from onethrone.harness.common.leaders import Leaders, Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.progress import Progress
@@ -162,6 +164,11 @@ class ClusterMonitor:
         if name not in self.labels:
             self.labels[name] = label
             self._recorder.note("controller", "info", "label", {"group": name, "label": label})
+
+    def note_service_exit(self, service: str) -> None:
+        """Record that a service has exited by itself after the set-up."""
+        with contextlib.suppress(HarnessError):  # the recorder keeps its failure
+            self._recorder.note("controller", "info", "service-exited", {"service": service})
 
     def log(self, message: str) -> None:
         """Show a message to the user."""

@@ -78,6 +78,7 @@ def run_value(
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
         **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
         **({} if profile.features.standing_leader else {"standing_leader": False}),
+        **({"must_recover": True} if profile.features.must_recover else {}),
         **({} if (strict := profile.features.strict_epochs) == profile.words.zab else {"strict_epochs": strict}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),

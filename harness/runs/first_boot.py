@@ -61,7 +61,7 @@ ELECTION_S = 75.0
 QUIET_S = 30.0
 """Seconds without a new line of any service after which we stop waiting."""
 LATE_S = 20.0
-"""Maximum seconds to wait for the services that have shown no role, once there is a leader."""
+"""Maximum seconds to wait for the services that have shown no role and look like no member, once there is a leader."""
 AGAIN_S = 2.0
 """Seconds before the servers are inspected once more."""
 PERIOD_S = 0.5
@@ -96,7 +96,7 @@ def complete_file(path: Path, resources: ExitStack, progress: Progress, *, dry_r
     if remembered is None or not (dry_run or remembered.digests == digests):
         hosts = HostsPlan(make=f"lab:{len(members)}")
         plan = Plan(name=file.name, system=str(_written(path, file, None, resources)), hosts=hosts)
-        keys, is_final = _boot(plan, file, path, progress)
+        keys, is_final = _boot(plan, file, project, path, progress)
         remembered = _Remembered(digests, keys)
         if is_final:
             _remember(memory, remembered)
@@ -141,7 +141,7 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 # ---- the boot --------------------------------------------------------------------------------------------------------
 
 
-def _boot(plan: Plan, file: SystemFile, path: Path, progress: Progress) -> tuple[Recognized, bool]:
+def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: Progress) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
     progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
     formats = [each for each in compose.formats() if file.system in ("", each.name)]
@@ -150,9 +150,9 @@ def _boot(plan: Plan, file: SystemFile, path: Path, progress: Progress) -> tuple
         _deployed(plan, Progress(quiet=True)) as lab,
     ):
         logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
-        _watch(lab, logs, file)
+        _watch(lab, logs, file, project)
         failed = [name for name in logs if lab.has_failed(name)]
-        tier = document.checked_tier(file, path, logs, failed)
+        tier = document.checked_tier(file, path, logs, failed, project.services.values())
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
         keys = document.recognized(tier, logs, servers)
@@ -224,7 +224,7 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
 
 
-def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile) -> None:
+def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project) -> None:
     """Read the logs until a cluster has elected and the other services have had their time, or until it is hopeless."""
     began = last_line = time.monotonic()
     settled: float | None = None
@@ -235,9 +235,11 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile) -> None:
             for line in lines:
                 log.feed(line)
         now, tier = time.monotonic(), document.chosen_tier(file, logs)
-        if not running or now - began > ELECTION_S or now - last_line > QUIET_S:
+        missing = document.missing_members(file, tier, logs, project.services.values()) if tier else []
+        is_awaited = any(log.name in missing for log in running)
+        if not running or now - began > ELECTION_S or (now - last_line > QUIET_S and not is_awaited):
             return
-        if tier and tier.is_settled:
+        if tier and tier.is_settled and not is_awaited:
             settled = settled or now
             if now - settled > LATE_S or all(log.role for log in running):
                 return

@@ -16,8 +16,8 @@ The rules:
     `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
 3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
     The history has no report of that process.  Any other exit of a server is judged as usual.
-4.  A service that exits after the set-up is counted there, too (`checker.services`).  An exit with 0 is the end of a
-    job, unless a server depends on the service.
+4.  A service that exits after the set-up is counted there, too, and its first such exit is an op (`checker.services`).
+    An exit with 0 is the end of a job, unless a server depends on the service.
 """
 
 from __future__ import annotations
@@ -282,6 +282,8 @@ class StartOrder:
             self._steps_ns.append(time.monotonic_ns())
         elif not succeeded or self._is_needed(host):
             progress.late_exits += 1
+            if progress.late_exits == 1:
+                self._monitor.note_service_exit(progress.name)
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
             what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
             self._monitor.log(f"{self._label(host)} {what}{'; its policy restarts it' * stopped.restarts}")

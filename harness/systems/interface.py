@@ -277,6 +277,8 @@ class Features:
             `failover` uses them, because it needs a fault to affect every write.
         standing_leader: False if it elects a leader only for one job, as Redis Sentinel does for a failover.  Time
             without a leader is then not measured, unless a claim bounds it.
+        must_recover: Whether it should have a leader in full recovery even if it does not claim `convergence`.  A run
+            is otherwise unknown.
         strict_epochs: Whether it claims that a leader that has stepped down never resumes its epoch, as ZooKeeper does.
         survives_power_cut: Whether it claims to keep its promises when its servers lose all that they have not synced.
             Seeds then draw `power-cut` without being asked.
@@ -292,6 +294,7 @@ class Features:
     groups_prepared: bool = False
     one_group: Mapping[str, Any] = field(default_factory=dict)
     standing_leader: bool = True
+    must_recover: bool = False
     strict_epochs: bool = False
     survives_power_cut: bool = False
     protocol: str = ""

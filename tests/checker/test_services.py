@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import Verdict
+from tests.checker.gray_story import outage
+from tests.checker.lease_story import LeaseStory
 from tests.checker.story import Story, good
 
 RAN = {"store": {"host": "n4"}}
@@ -16,6 +18,8 @@ EXITED = {"store": {"host": "n4", "exits": 2, "restarted": True, "last_line": "o
 
 def judged(story: Story, folder: Path, **end: Any) -> Verdict:
     story.entries = [entry for entry in story.entries if entry[2].f != "end"]
+    if end["services"] is EXITED:
+        story.add("controller", "info", "service-exited", {"service": "store"}, at=2.5)
     story.end(at=9.0, **end)
     return story.check(folder)
 
@@ -46,3 +50,44 @@ def test_a_valid_run_says_what_exited(tmp_path: Path) -> None:
     assert verdict.valid is True
     assert "store exited by itself 2 times ('out of memory'), and was restarted" in verdict.summary
     assert "n2 3 times" in verdict.summary
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(("exits_at", "broken"), [(5, []), (11, ["no-crash"]), (20, ["convergence", "no-crash"])])
+def test_an_exit_excuses_nothing_that_came_before_it(
+    exits_at: int, broken: list[str], is_cut_off: bool, tmp_path: Path
+) -> None:
+    """n1 crashes at 3.5 s, and the bound runs out at about 13 s."""
+    story = outage()
+    story.add("n1", "info", "stopped", {"how": "exit", "code": 2}, at=3.5)
+    story.started("n1", at=3.6)
+    story.state("n1", at=3.7)
+    story.add("controller", "info", "service-exited", {"service": "store"}, at=exits_at)
+    story.entries = [entry for entry in story.entries if not (is_cut_off and entry[2].f == "end")]
+    assert sorted(story.check(tmp_path).broken) == broken
+
+
+@pytest.mark.parametrize(("exits_at", "broken"), [(12, []), (60, ["takeover"])])
+def test_the_same_holds_for_a_takeover(exits_at: int, broken: list[str], tmp_path: Path) -> None:
+    story = LeaseStory()
+    story.acts("n2", 1, 10)
+    story.kill("n2", 10.1, 100)
+    story.add("controller", "info", "service-exited", {"service": "proxy"}, at=exits_at)
+    story.acts("n3", 70, 120)
+    assert story.finish(120).check(tmp_path).broken == broken
+
+
+@pytest.mark.parametrize(
+    ("must_recover", "led_at", "valid"), [(True, 71.5, True), (True, None, "unknown"), (False, None, True)]
+)
+def test_without_a_bound_a_cluster_must_still_recover(
+    must_recover: bool, led_at: float | None, valid: Any, tmp_path: Path
+) -> None:
+    story = outage(until=led_at or 1000, unjudged=["durability", "convergence"], must_recover=must_recover)
+    story.entries = [entry for entry in story.entries if entry[0] < 100]
+    story.fault("f1", "pause", [{"paused": ["n3"]}], 2, 4)
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, [reason.code for reason in verdict.unknown]) == (
+        valid,
+        ["no-recovery"] * (valid is not True),
+    )

@@ -75,6 +75,18 @@ def test_the_name_of_a_server_that_is_away_excuses_nothing(tmp_path: Path) -> No
     assert story.check(tmp_path).broken == ["convergence"]
 
 
+@pytest.mark.parametrize(
+    ("answer", "name", "broken"), [("nxdomain", "n3", ["convergence"]), ("nxdomain", "n2", []), ("timeout", "n3", [])]
+)
+def test_a_failed_lookup_of_a_server_that_is_away_touches_no_other_link(
+    answer: str, name: str, broken: list[str], tmp_path: Path
+) -> None:
+    misname(story := outage(), {"n1": ["n2", "n3"]}, 2, 29, answer)
+    story.entries[-1][2].value["evidence"]["n1"]["looked_up"] = {f"{name}.lab": 3}
+    story.fault("f2", "pause", [{"paused": ["n3"]}], 2.5, 31)
+    assert story.check(tmp_path).broken == broken
+
+
 def test_a_later_wait_gets_only_the_rest_of_the_allowance(tmp_path: Path) -> None:
     misname(story := outage(until=13.5, lookup_times=TIMES | {"negative_cache_s": 2}), EVERYBODY, 1.6, 2)
     assert [one.numbers["bound_s"] for one in story.check(tmp_path).violations] == [10.02]

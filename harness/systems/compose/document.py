@@ -6,7 +6,7 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -19,6 +19,7 @@ from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import guess, known, recognition
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import members_of, project_of
+from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.toml_system import schema
@@ -48,7 +49,21 @@ def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None
     return next(iter(recognition.tiers(logs)), None)
 
 
-def checked_tier(file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]) -> Tier:
+def missing_members(
+    file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
+) -> list[str]:
+    """The services that look like members, and have shown no role.  To leave one out would make the majority wrong."""
+    peers = [] if file.members else guess.peers(services, tier.members)
+    return [name for name in peers if not (logs[name].role or logs[name].is_no_voter)]
+
+
+def checked_tier(
+    file: SystemFile,
+    path: Path,
+    logs: Mapping[str, ServiceLog],
+    exited: Sequence[str],
+    services: Collection[Service] = (),
+) -> Tier:
     """The tier to test, after a first boot in which these services have exited.  Raises UsageError."""
     tier, is_bare = chosen_tier(file, logs), notation.is_compose_file(path)
     describe = (
@@ -66,6 +81,14 @@ def checked_tier(file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], e
             where=_shown(path),
             remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
             + " But first see why a service exited." * bool(failures),
+        )
+    if missing := missing_members(file, tier, logs, services):
+        problem = f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role"
+        samples = [f"{name} logs: {_sample(logs[name])}" for name in missing if name not in exited]
+        raise UsageError(
+            "\n".join([problem, *failures, *samples]),
+            where=_shown(path),
+            remedy=f"{describe} list the `members`: all services that vote, and no others.",
         )
     if len(tier.leaders) > 1 and not file.members:
         raise UsageError(

@@ -38,6 +38,23 @@ def members(services: Collection[Service]) -> list[str]:
     return []
 
 
+def peers(services: Collection[Service], known: Collection[str]) -> list[str]:
+    """The other services that look like one more of these members.
+
+    Such a service and all members name each other.  Or it has a member's image, and all members name it, or its name
+    differs from that member's only in its numbers.
+    """
+    named = {one.name: _named_by(one, services) for one in services}
+    own = [one for one in services if one.name in known]
+
+    def is_peer(one: Service) -> bool:
+        alike = [member for member in own if _repository(member) == _repository(one)]
+        is_named = all(one.name in named[name] for name in known)
+        return (is_named and (bool(alike) or named[one.name] >= {*known})) or _stem(one) in map(_stem, alike)
+
+    return in_order({one.name for one in services if is_peer(one)} - {*known} - jobs(services))
+
+
 def jobs(services: Iterable[Service]) -> set[str]:
     """The services for whose end another one waits."""
     conditions = (condition for one in services for condition in one.depends_on.items())
@@ -56,10 +73,18 @@ def _candidates(services: Collection[Service]) -> Iterator[list[list[Service]]]:
         [one, *(other for other in services if other.name in named[one.name] and one.name in named[other.name])]
         for one in services
     ]
-    alike = _grouped(services, lambda one: re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image))
+    alike = _grouped(services, _repository)
     yield [[one for one in group if any(one.name in named[other.name] for other in group)] for group in alike]
-    yield [numbered for group in alike for numbered in _grouped(group, lambda one: re.sub(r"\d+", "", one.name))]
+    yield [numbered for group in alike for numbered in _grouped(group, _stem)]
     yield alike
+
+
+def _repository(one: Service) -> str:
+    return re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image)
+
+
+def _stem(one: Service) -> str:
+    return re.sub(r"\d+", "", one.name)
 
 
 def _named_by(one: Service, services: Iterable[Service]) -> set[str]:

@@ -41,6 +41,8 @@ VOTER_LINES = {
     "kraft": r"\[(QuorumController|ControllerServer) ",  # a broker follows the controllers, and has no vote
 }
 """By format, a line that only a server with a vote logs.  In other formats, any server with a role has one."""
+RESTARTS_ITSELF = ("vault",)
+"""The formats in which one process may log several starts.  Vault does after it was initialized."""
 WHOLE_CLUSTER = {"nats": META}
 """By format, the group that all servers are in."""
 

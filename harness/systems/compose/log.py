@@ -10,6 +10,8 @@ The rules:
     which a reader would skip the rest: a leader may step down long before it exits.
 3.  A leader whose name is unknown is left out.  The server then follows somebody, which accuses nobody.
 4.  Of a system with many groups, one is judged.
+5.  An entrypoint that starts its server in a loop hides each exit from the host.  So a start in the log, after a role
+    and without a shutdown, is an exit of unknown cause.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.reports import (
     HostTime,
+    ProcessStarted,
     ProcessStopped,
     ReportedError,
     ServerReport,
@@ -33,6 +36,8 @@ from onethrone.harness.systems.reports import (
 )
 from onethrone.harness.systems.toml_system.log import WHEN_READ, PatternLogParser
 from onethrone.harness.systems.toml_system.names import ServerNames
+
+RESTARTED_INSIDE = "(something in its container has started it again)"
 
 
 class MemberNames(ServerNames):
@@ -73,21 +78,28 @@ class MemberLogParser(PatternLogParser):
     Args:
         new_reader: Creates the reader for one process.
         group: The group to judge, or "" if the system has only one.
+        starts_once: Whether each process logs only one start, so that rule 5 applies.
     """
 
     names: MemberNames
 
     def __init__(
-        self, new_reader: Callable[[], log_formats.MessageReader], group: str, *arguments: Any, **options: Any
+        self,
+        new_reader: Callable[[], log_formats.MessageReader],
+        group: str,
+        *arguments: Any,
+        starts_once: bool = True,
+        **options: Any,
     ) -> None:
         self._new_reader = new_reader
         self._group = group or None
+        self._starts_once = starts_once
         super().__init__(*arguments, **options)
         self._initial = None
 
     def _reset(self, *, started: bool = False) -> None:
         super()._reset(started=started)
-        self._reader = self._new_reader()
+        self._reader, self._has_joined = self._new_reader(), False
 
     def _line(self, text: str) -> Iterator[ServerReport]:
         yield from super()._line(text)
@@ -96,9 +108,14 @@ class MemberLogParser(PatternLogParser):
                 for name in report.names:
                     self.names.learn(self._host, name)
             elif isinstance(report, StateReport) and report.group == self._group and report.granted is None:
+                self._has_joined = self._has_joined or report.role != "LOOKING"
                 yield from self._report(self.names.translated(report, self._host))
             elif isinstance(report, ProcessStopped):
-                self._reader = self._new_reader()
+                self._reader, self._has_joined = self._new_reader(), False
+            elif isinstance(report, ProcessStarted) and self._has_joined and self._starts_once:
+                self._has_joined = False
+                yield ProcessStopped(WHEN_READ, {"last_lines": [RESTARTED_INSIDE]})
+                yield ProcessStarted(WHEN_READ)
             elif isinstance(report, ReportedError):
                 yield replace(report, at=WHEN_READ)
             elif isinstance(report, UnreadableLine):

@@ -84,6 +84,11 @@ class ServiceLog:
         return self._reading.format if self._reading else None
 
     @property
+    def is_no_voter(self) -> bool:
+        """Whether it has logged a role as a client does, without the line of a voter."""
+        return self._reading is not None and bool(self._reading.roles) and not self._reading.may_vote
+
+    @property
     def cluster(self) -> str:
         """The id of its cluster, if it has logged one."""
         return self._reading.cluster if self._reading else ""

@@ -11,6 +11,7 @@ The rules:
 
 1.  The members log at their default level, so no promise is judged that needs more.
 2.  Without known timeouts, a promise about time is only measured, unless the file claims it with a bound.
+    A cluster that ends without a leader is still not valid (`Features.must_recover`).
 3.  A system of the catalog brings its poll and its clients.  They run on the host, since an image may lack their tools.
 """
 
@@ -205,6 +206,9 @@ class ComposeSystem(TomlSystem):
         others = guess.in_order(self._project.services.keys() - self._member_names)
         return replace(
             profile,
+            features=replace(
+                profile.features, must_recover=profile.features.standing_leader and "convergence" not in file.claims
+            ),
             name=file.name,
             title=file.title or (self._format.title if self._format else file.name),
             systems={host: one.name for host, one in self._members.items()},
@@ -327,7 +331,8 @@ class ComposeSystem(TomlSystem):
     def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
         if self._format is not None and not self._file.sources("leads"):
             new_reader = partial(self._format.reader, self._members[host].name)
-            create = partial(MemberLogParser, new_reader, self._assumed.group)
+            starts_once = self._format.name not in known.RESTARTS_ITSELF
+            create = partial(MemberLogParser, new_reader, self._assumed.group, starts_once=starts_once)
         return super()._parser(host, create)
 
     def _container(self, host: str) -> Container:

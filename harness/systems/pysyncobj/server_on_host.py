@@ -18,7 +18,9 @@ The rules:
 
 1.  One thread runs the library, and reports between two of its steps.  So role, term and leader are of one instant.
 2.  A vote counts when it was sent to another server, as an answer to a candidate or as a candidate's own request.
-3.  Standard library and pysyncobj only; Python 3.9 or later.
+3.  The library never checks whom it has reached.  After a stale address, it may take one server for another for as
+    long as that connection lasts.  So messages name their sender: we report the real one, and the mistake as an error.
+4.  Standard library and pysyncobj only; Python 3.9 or later.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ import socketserver
 import sys
 import threading
 import time
-from typing import Any, Dict, List, Optional
+from typing import Any, ClassVar, Dict, List, Optional, Tuple
 
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated  # type: ignore[import-not-found]
 from pysyncobj.transport import TCPTransport  # type: ignore[import-not-found]
@@ -70,12 +72,24 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
     """The library's transport, which also remembers the last vote that this server sent."""
 
     last: Optional[List[Any]] = None
+    mistaken: ClassVar[Dict[Tuple[str, int], str]] = {}
+    """By a server's id and a term, who really led or campaigned under that id (rule 3)."""
+
+    def _onMessageReceived(self, node: Any, message: Any) -> None:
+        sender = message.pop("sender", node.id) if isinstance(message, dict) else node.id
+        if sender != node.id and message["type"] in ("append_entries", "request_vote"):
+            if (node.id, message["term"]) not in self.mistaken:
+                logging.error("the library takes %s for %s, whose address it had", sender, node.id)
+            self.mistaken[node.id, message["term"]] = sender
+        super()._onMessageReceived(node, message)
 
     def send(self, node: Any, message: Any) -> bool:
+        if isinstance(message, dict):
+            message = {**message, "sender": self._selfNode.id}
         sent: bool = super().send(node, message)
         kind = message.get("type") if sent and isinstance(message, dict) else None
         if kind == "response_vote":
-            VotingTransport.last = [message["term"], node.id]
+            VotingTransport.last = [message["term"], self.mistaken.get((node.id, message["term"]), node.id)]
         elif kind == "request_vote":
             VotingTransport.last = [message["term"], self._selfNode.id]
         return sent
@@ -116,11 +130,11 @@ class Events(logging.Handler):
     def report_state(self, registers: Registers) -> None:
         """Report the server's state, if that has changed."""
         status = registers.getStatus()
-        leader = status["leader"]
+        leader, term = status["leader"], status["raft_term"]
         state = {
             "role": status["state"],
-            "term": status["raft_term"],
-            "leader": None if leader is None else leader.id,
+            "term": term,
+            "leader": None if leader is None else VotingTransport.mistaken.get((leader.id, term), leader.id),
             "vote": VotingTransport.last,
         }
         if state != self.state:

@@ -151,10 +151,11 @@ class Case:
         """The hosts that something kept from taking part."""
         return set((self.end or {}).get("hindered") or ()) & set(self.ensemble.sids)
 
-    @property
-    def service_exited(self) -> bool:
-        """Whether a service exited by itself, which may be why a server missed a bound or crashed."""
-        return any(service.get("exits") for service in ((self.end or {}).get("services") or {}).values())
+    def after_a_service_exit(self, time: float) -> bool:
+        """Whether a service may be why a server missed a bound or crashed at this time."""
+        return any(
+            (op["process"], op["f"]) == ("controller", "service-exited") and op["time"] <= time + 5e9 for op in self.ops
+        )
 
     def bound(self, name: str, ticks: int, more_ms: int) -> float:
         """A bound in nanoseconds."""
@@ -283,7 +284,9 @@ class Case:
     def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
         """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
         all_reported = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
-        if all_reported and not self.service_exited and not all(map(self.after_a_lost_sync, ran_out)):
+        if all_reported and not all(
+            self.after_a_lost_sync(time) or self.after_a_service_exit(time) for time in ran_out
+        ):
             return INVALID
         return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED
 

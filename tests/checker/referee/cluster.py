@@ -128,6 +128,11 @@ def without_unasked(op: Value, evidence: Value, steps: list[Value]) -> Value:
     owners = {name: host for step in steps for name, host in step["value"].get("lookups", {}).get("names", {}).items()}
     seen = {a: {owners.get(name, a) for name in own.get("looked_up") or ()} or {a} for a, own in evidence.items()}
     asked = [(a, b) for a, b in asked if a != b or a in seen.get(a, {a})]
+    if all(
+        step["value"]["lookups"]["answer"] in ("nxdomain", "servfail") for step in steps if "lookups" in step["value"]
+    ):
+        met = {a: [owners.get(name) for name in own.get("looked_up") or [None]] for a, own in evidence.items()}
+        asked = [(a, b) for a, b in asked if {b, None} & set(met.get(a, [None]))]
     effects = [{kind: of for kind, of in one.items() if kind != "names"} for one in op["value"]["effects"]]
     value = op["value"] | {"effects": [*effects, *({"names": {a: [b]}} for a, b in asked)]}
     return op | {"value": value} | ({} if effects_of(value) else {"idle": True})

@@ -124,7 +124,9 @@ class Server:
         if earliest(op) <= self.excused_until(n) or self.has_bad_data(op):
             return VALID
         is_known = ending(op)[0] == "exit" or (ending(op)[0] == "signal" and ending(op)[1] is not None)
-        in_doubt = run.lines_missing or run.service_exited or run.snapshots[n].faults.possible & ANYTHING
+        in_doubt = (
+            run.lines_missing or run.after_a_service_exit(op["time"]) or run.snapshots[n].faults.possible & ANYTHING
+        )
         return INVALID if is_known and not in_doubt and not run.after_a_lost_sync(op["time"], [op]) else UNKNOWN
 
 

@@ -226,7 +226,7 @@ class Takeover:
         case = self.case
         judgment = Judgment(unknown=self.has_no_recovery(), tested=case.lead_moved)
         guessed = case.assumed and not case.terms.get("takeover_stated")
-        withdrawn = guessed or bool(case.silent_hosts() or case.hindered or case.service_exited)
+        withdrawn = guessed or bool(case.silent_hosts() or case.hindered)
         for idle in self.idle_times:
             lengths = [end - begin for (begin, end), *_ in self.measured([idle])]
             judgment.unknown |= sum(ns for ns in lengths if 0 < ns <= case.takeover) > 2 * case.takeover
@@ -235,7 +235,8 @@ class Takeover:
             ran_out = waits_run_out(case, self.hosts, span, bound, [], [])
             long = waits_run_out(case, self.hosts, span, bound + 2 * case.lease, [], []) if has_gray_rival else ran_out
             for time in ran_out:
-                judgment.accuse("no-takeover", time, withdrawn=withdrawn or not long or case.after_a_lost_sync(time))
+                excused = case.after_a_lost_sync(time) or case.after_a_service_exit(time)
+                judgment.accuse("no-takeover", time, withdrawn=withdrawn or not long or excused)
             judgment.unknown |= not ran_out and not explains(case, Stretch(self.hosts, span, []), allowed)
         firsts = [case.sorted[first] for first, _ in self.periods]
         completions = [(op["time"], op["time"]) for op in firsts if op["process"] == "nemesis" and op["type"] == "ok"]

@@ -135,7 +135,14 @@ class Trial:
             not any(case.was_led() for case in self.cases)
             or is_incomplete(self.run)
             or any(case.was_always_starved() for case in self.cases)
+            or any(map(self.lacks_unbounded_recovery, self.cases))
         )
+
+    def lacks_unbounded_recovery(self, case: Case) -> bool:
+        if not case.value.get("must_recover") or "convergence" not in (case.value.get("unjudged") or ()):
+            return False
+        began = [n for n, op in enumerate(case.sorted) if op["f"] == "phase" and case.snapshots[n].phase == "everyone"]
+        return bool(began) and not any(snapshot.has_leader() for snapshot in case.snapshots[began[-1] :])
 
     def account(self) -> dict[str, float]:
         """The seconds in each state of the account, and `longest_leaderless`, to the millisecond."""

@@ -154,6 +154,17 @@ def test_only_an_exit_before_a_server_first_joins_is_no_crash(
     assert run.order.end_fields().get("setup_exits") == counted
 
 
+def test_the_first_exit_of_a_service_after_the_set_up_is_an_op(tmp_path: Path) -> None:
+    run, event = Run(tmp_path), {"event": "stopped", "how": "exit", "code": 1, "restarts": True}
+    run.order.on_event("n4", event)
+    run.order.end_setup(run.recorder, run.run_op)
+    run.recorder.note("controller", "info", "phase", {"phase": "calm"})
+    for _ in range(2):
+        run.order.on_event("n4", event)
+    run.recorder.close()
+    assert [op.f for op in read(run.path)] == ["run", "phase", "service-exited"]
+
+
 @pytest.mark.parametrize(
     ("condition", "event", "problem"),
     [

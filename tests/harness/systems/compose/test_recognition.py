@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ from onethrone.harness.systems.compose.recognition import ServiceLog
 from onethrone.harness.systems.compose.system import formats
 from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import Node
-from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.systems.reports import ProcessStopped, StateReport
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.tables import SystemFile
 from tests.support.paths import ROOT
@@ -138,6 +139,30 @@ def test_what_is_no_cluster_leads_to_a_system_file(texts: dict[str, str], proble
     assert problem in str(error.value)
 
 
+@pytest.mark.parametrize(
+    ("other", "peers", "is_missing"),
+    [
+        (service("e4"), "", True),
+        (service("late"), "late", True),
+        (service("late", "other", "e1 e2 e3"), "late", True),
+        (service("shell", "db", "e1 e2 e3"), "", False),
+        (service("tracer", "other"), "tracer", False),
+    ],
+)
+def test_a_member_that_is_slow_is_not_taken_for_a_service(other: Service, peers: str, is_missing: bool) -> None:
+    logs = logs_of(e1=etcd("a", "a"), e2=etcd("b", "a"), e3=etcd("c", "a"), **{other.name: "sleeping"})
+    services = [*(service(f"e{n}", command=peers) for n in (1, 2, 3)), other]
+    with pytest.raises(UsageError, match="logged no role") if is_missing else contextlib.nullcontext():
+        document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
+    named = SystemFile(compose="compose.yaml", members=("e1", "e2", "e3"))
+    assert document.checked_tier(named, Path("compose.yaml"), logs, [], services).members == ["e1", "e2", "e3"]
+
+
+def test_a_broker_that_is_named_like_the_controllers_is_not_missed() -> None:
+    logs = logs_of(**{f"k{sid}": kraft(sid, controller=sid < 4) for sid in range(1, 5)})
+    assert document.missing_members(FILE, recognition.tiers(logs)[0], logs, [*map(service, logs)]) == []
+
+
 def parsers() -> dict[str, MemberLogParser]:
     """The service n2 runs on the host n1, and so on."""
     nodes = {host: Node(host, sid, f"10.0.0.{sid}") for sid, host in enumerate(("n1", "n2"), 1)}
@@ -165,3 +190,22 @@ def test_a_leader_that_steps_down_while_it_shuts_down_no_longer_leads() -> None:
         "raft2031/03/04 10:00:05 INFO: a became follower at term 3\n"
     )
     assert states(parsers()["n1"], etcd("a", "a") + shutdown) == [("LEADING", "n1"), ("LOOKING", None)]
+
+
+@pytest.mark.parametrize(
+    ("before", "exits"),
+    [
+        (etcd("a", "a"), 1),
+        (etcd("a", "a").splitlines(keepends=True)[0], 0),
+        (
+            etcd("a", "a")
+            + "2031-03-04 10:00:05.000000 N | pkg/osutil: received terminated signal, shutting down...\n",
+            0,
+        ),
+    ],
+    ids=["after it led", "before it joined", "after a shutdown"],
+)
+def test_a_restart_by_the_entrypoint_is_an_exit(before: str, exits: int) -> None:
+    parser = parsers()["n1"]
+    reports = [report for line in (before + etcd("a", "a")).splitlines() for report in parser.parse(line)]
+    assert sum(isinstance(report, ProcessStopped) for report in reports) == exits

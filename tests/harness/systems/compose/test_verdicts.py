@@ -111,6 +111,39 @@ def test_data_in_memory_is_invalid(served: Registry, system: str, folders: str) 
     assert "durability" in check(latest_run(RESULTS)).broken
 
 
+def etcd_behind_shells(served: Registry, *scripts: str) -> None:
+    image, names = served.push(images.etcd(), "team/db4"), [f"db{n}" for n in range(1, len(scripts) + 1)]
+    services = {}
+    for name, script in zip(names, scripts, strict=True):
+        environment = {
+            "FOLDER": f"{Path.cwd()}{os.getpid()}",
+            "ETCD_NAME": name,
+            "ETCD_DATA_DIR": "/data",
+            "ETCD_INITIAL_CLUSTER": ",".join(f"{one}=http://{one}:2380" for one in names),
+            "ETCD_INITIAL_ADVERTISE_PEER_URLS": f"http://{name}:2380",
+            "ETCD_ADVERTISE_CLIENT_URLS": f"http://{name}:2379",
+            "ETCD_LISTEN_PEER_URLS": "http://0.0.0.0:2380",
+            "ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379",
+        }
+        services[name] = {"image": image, "command": ["sh", "-c", script], "environment": environment}
+    write(services)
+
+
+@pytest.mark.compose
+def test_a_member_that_is_slow_to_start_is_a_member(served: Registry) -> None:
+    etcd_behind_shells(served, *["etcd; exit $$?"] * 4, "test -e /data || sleep 30; exec etcd")
+    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert members() == ["db1", "db2", "db3", "db4", "db5"]
+
+
+@pytest.mark.compose
+def test_a_loop_in_the_entrypoint_hides_no_crash(served: Registry) -> None:
+    etcd_behind_shells(served, "exec etcd", "exec etcd", "etcd & sleep 20; kill -9 $$!; wait; etcd")
+    result = run('[[fault]]\nkind = "kill"\ntargets = "db1"\nat = "25s"\nfor = "1s"\n')
+    assert result.returncode == 2, result.stdout + result.stderr
+    assert ("no-crash", "crashed") in [(one.promise, one.code) for one in check(latest_run(RESULTS)).unknown]
+
+
 @pytest.mark.compose
 def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> None:
     """Each server has a client port of its own, and no name gives a hint."""
