@@ -19,7 +19,8 @@ The rules:
 1.  One thread runs the library, and reports between two of its steps.  So role, term and leader are of one instant.
 2.  A vote counts when it was sent to another server, as an answer to a candidate or as a candidate's own request.
 3.  The library never checks whom it has reached.  After a stale address, it may take one server for another for as
-    long as that connection lasts.  So messages name their sender: we report the real one, and the mistake as an error.
+    long as that connection lasts.  So messages name their sender: we report the real leader, and the mistake as an
+    error.  A vote keeps the id that the library stores.
 4.  Standard library and pysyncobj only; Python 3.9 or later.
 """
 
@@ -73,11 +74,11 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
 
     last: Optional[List[Any]] = None
     mistaken: ClassVar[Dict[Tuple[str, int], str]] = {}
-    """By a server's id and a term, who really led or campaigned under that id (rule 3)."""
+    """By a server's id and a term, who really led under that id (rule 3)."""
 
     def _onMessageReceived(self, node: Any, message: Any) -> None:
         sender = message.pop("sender", node.id) if isinstance(message, dict) else node.id
-        if sender != node.id and message["type"] in ("append_entries", "request_vote"):
+        if sender != node.id and message["type"] == "append_entries":
             if (node.id, message["term"]) not in self.mistaken:
                 logging.error("the library takes %s for %s, whose address it had", sender, node.id)
             self.mistaken[node.id, message["term"]] = sender
@@ -89,7 +90,7 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
         sent: bool = super().send(node, message)
         kind = message.get("type") if sent and isinstance(message, dict) else None
         if kind == "response_vote":
-            VotingTransport.last = [message["term"], self.mistaken.get((node.id, message["term"]), node.id)]
+            VotingTransport.last = [message["term"], node.id]
         elif kind == "request_vote":
             VotingTransport.last = [message["term"], self._selfNode.id]
         return sent
