@@ -103,7 +103,7 @@ def strings(file: Path) -> set[str]:
 
 def test_no_kind_of_fault_is_known_by_name_to_the_checkers() -> None:
     """They learn from the history what a fault does."""
-    kinds = KINDS.keys() - {*ON_HOSTS, "stop"}  # effects, and the step that ends a fault
+    kinds = KINDS.keys() - {*ON_HOSTS, "stop", "slow"}  # effects, the step that ends a fault, a lookup's answer
     assert kinds
     by_file = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
     assert {name: used for name, used in by_file.items() if used} == {}

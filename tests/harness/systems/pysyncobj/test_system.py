@@ -153,7 +153,8 @@ def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
     tmp_path: Path, client_port: int, python: str, version: str
 ) -> None:
     (tmp_path / "server.pyz").write_bytes(release.server(version))
-    config = {"name": f"{network()}.1:4321", "peers": [], "client_port": client_port, "options": {}}
+    address = f"{network()}.1:4321"
+    config = {"name": address, "listen": address, "peers": [], "client_port": client_port, "options": {}}
     (tmp_path / "server.json").write_text(json.dumps(config))
 
     def connect(port: int) -> socket.socket:
