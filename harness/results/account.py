@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.schema import InvalidValue, RunOp, ServiceExit
 from onethrone.checker.time_account import TimeAccount
 
 
@@ -32,7 +32,7 @@ def replay_account(history: Iterable[Op], *, skip_malformed: bool = False) -> It
             raise
         if account is None and isinstance(parsed.value, RunOp):
             account = TimeAccount(ClusterState(parsed.value), record=True)
-        elif account and is_typed:
+        elif account and is_typed and not isinstance(parsed.value, ServiceExit):
             account.cluster.feed(parsed)
             account.feed(parsed)
         if account:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.page import write_report
 from tests.checker.gray_story import outage
 from tests.checker.lease_story import LeaseStory
 from tests.checker.story import Story, good
@@ -50,6 +51,7 @@ def test_a_valid_run_says_what_exited(tmp_path: Path) -> None:
     assert verdict.valid is True
     assert "store exited by itself 2 times ('out of memory'), and was restarted" in verdict.summary
     assert "n2 3 times" in verdict.summary
+    assert "out of memory" in write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
