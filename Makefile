@@ -97,12 +97,14 @@ loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an ho
 ##@ Long checks, not in CI
 
 journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that need hosts for minutes (1 hour)
-	$(PYTEST) tests/journeys tests/harness/campaign/test_remote.py
+	$(PYTEST) tests/journeys
+	$(PYTEST) --ignore tests/journeys --ignore tests/findings -m long_journey
 
 attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody else runs: ZooKeeper, NATS, ovsdb (15 minutes)
 	$(PYTEST) -m attach
 
 test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
+	@tools/require /usr/lib/rabbitmq:rabbitmq-server
 	$(PYTEST) -m catalog
 
 test-compose: $(TOOLS) host-packages test-packages ## Compose files and images, from the first run to a pack (30 minutes)
@@ -243,7 +245,6 @@ test-packages:
 	@tools/require chromium:chromium \
 		javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server \
 		curl:curl ovsdb-tool:openvswitch-common redis-server:redis-server redis-sentinel:redis-sentinel \
-		/usr/lib/rabbitmq:rabbitmq-server \
 		pypy3:pypy3 sudo:sudo zsh:zsh fish:fish \
 		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd \
 		skopeo:skopeo umoci:umoci docker-registry:docker-registry busybox:busybox-static etcdctl:etcd-client

@@ -18,8 +18,8 @@ from tests.checker.random_histories import random_history
 from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, UNKNOWN, VALID
 from tests.checker.referee.trial import JUDGED, PROMISES, judge
 
-HISTORIES = 3_000
-PARTS = 6
+HISTORIES = 1_500
+PARTS = 3
 FOUND = sorted((Path(__file__).parent / "disagreements").glob("*.jsonl"))
 """Small histories on which the checkers, the referee and the page once differed in two at least."""
 

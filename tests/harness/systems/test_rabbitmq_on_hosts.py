@@ -31,7 +31,7 @@ schedule = "schedule.json"
 settle_s = 60
 """
 
-pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.catalog, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
