@@ -636,7 +636,7 @@ class ServiceEnd(msgspec.Struct, omit_defaults=True):
 
     host: str = ""
     exits: int = 0
-    """How often it exited by itself after the set-up, or failed for good in it."""
+    """How often it exited by itself after the set-up, or failed permanently in it."""
     restarted: bool = False
     last_line: str = ""
     """Of the last of those exits: whether it was started again, and the line that is most likely to say why."""

@@ -41,13 +41,13 @@ class Mask:
         self._pattern = re.compile(_encode("|".join(patterns) or "(?!)"))
 
     def text(self, text: str) -> str:
-        return self._pattern.sub(lambda found: b"*" * len(found[0]), _encode(text)).decode(errors="surrogatepass")
+        return self._pattern.sub(lambda match: b"*" * len(match[0]), _encode(text)).decode(errors="surrogatepass")
 
     def file(self, path: Path) -> None:
         """Overwrite the secrets in a file.  Raises OSError."""
         if path.stat().st_size:
             with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as content:
-                for start, end in [found.span() for found in self._pattern.finditer(content)]:
+                for start, end in [match.span() for match in self._pattern.finditer(content)]:
                     content[start:end] = b"*" * (end - start)
 
 
@@ -59,7 +59,7 @@ def _forms(secret: str) -> Iterator[str]:
     lines = secret.strip().splitlines()
     for part in (line.strip() for line in lines if len(lines) == 1 or len(line.strip()) > WORD_CHARS_MAX):
         escaped = json.dumps(part, ensure_ascii=False)[1:-1]
-        as_go_does = re.sub("[<>&]", lambda found: f"\\u{ord(found[0]):04x}", escaped)
+        as_go_does = re.sub("[<>&]", lambda match: f"\\u{ord(match[0]):04x}", escaped)
         yield from (part, escaped, as_go_does, json.dumps(part)[1:-1], repr(part)[1:-1], part.replace("'", "'\\''"))
         yield from (quote(_encode(part), safe=""), quote_plus(_encode(part)), shlex.quote(f" {part}")[2:-1])
     if len(secret) > WORD_CHARS_MAX:

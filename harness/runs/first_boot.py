@@ -204,10 +204,10 @@ class _Lab:
     def server(self, name: str) -> RunningServer | str:
         """The process that serves in a service's container, or why there is none."""
         host = self.hosts[name]
-        found = attach.find_server(
+        process = attach.find_server(
             self.cluster.remotes[host], self.cluster.privilege[host], AttachPlan(log=self.paths[name])
         )
-        return found if isinstance(found, str) else dataclasses.replace(found, host=name)
+        return process if isinstance(process, str) else dataclasses.replace(process, host=name)
 
 
 @contextlib.contextmanager

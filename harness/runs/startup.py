@@ -17,7 +17,7 @@ The rules:
     `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
 3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
     The history has no report of that process.  Any other exit of a server is judged as usual.
-4.  A service that exits after the set-up is counted there, too, and so is one that has failed for good before.  Its
+4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Its
     first such exit is an op (`checker.services`).  An exit with 0 is the end of a job, unless a server depends on it.
 """
 
@@ -126,7 +126,7 @@ class StartOrder:
     # ---- starting ----------------------------------------------------------------------------------------------------
 
     def start(self, hosts: Sequence[str], start: Callable[[Sequence[str]], None], deadline_s: float) -> None:
-        """Call `start` for each host as soon as it may start.  Returns early if a server has exited for good.
+        """Call `start` for each host as soon as it may start.  Returns early if a server has exited permanently.
 
         Raises SetupFailed, and what `start` raises.
         """
@@ -206,15 +206,15 @@ class StartOrder:
         return self._progress[host].is_gone
 
     def has_failed(self, host: str) -> bool:
-        """Whether it is a service that has failed for good."""
+        """Whether it is a service that has failed permanently."""
         return host in self._services and self.is_gone(host) and not self._progress[host].completed
 
     def failed(self) -> list[str]:
-        """The hosts whose required services have failed for good."""
+        """The hosts whose required services have failed permanently."""
         return list(filter(self.has_failed, self._required))
 
     def refuse_failed(self, *, no_leader: bool = False) -> None:
-        """Raise SetupFailed if a required service has failed for good.  With `no_leader`, any may be to blame."""
+        """Raise SetupFailed if a required service has failed permanently.  With `no_leader`, any may be to blame."""
         for host in filter(self.has_failed, self._services) if no_leader else self.failed():
             raise self._error(
                 host,

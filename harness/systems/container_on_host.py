@@ -675,8 +675,8 @@ def follow(base: str, argv: Sequence[str]) -> int:
     folder, path, offset, inode = argv[0], argv[0] + argv[1], int(argv[2]), None
     while True:
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-            stack.callback(os.close, found := os.open(path, os.O_PATH))
-            link, status = f"/proc/self/fd/{found}", os.fstat(found)
+            stack.callback(os.close, held := os.open(path, os.O_PATH))
+            link, status = f"/proc/self/fd/{held}", os.fstat(held)
             if os.readlink(link).startswith(folder) and stat.S_ISREG(status.st_mode):
                 offset = offset if inode in (None, status.st_ino) and offset <= status.st_size else 0
                 inode, file = status.st_ino, stack.enter_context(open(link, "rb"))

@@ -193,10 +193,10 @@ def _log(server: RunningServer) -> str:
 
 def _in_each(servers: Servers, pattern: str, what: str) -> dict[str, Any]:
     """What the pattern last captures in each server's log.  Raises UsageError if a log lacks it."""
-    found = {name: re.findall(pattern, _log(server)) for name, server in servers.items()}
-    if lacking := [name for name in found if not found[name]]:
+    matches = {name: re.findall(pattern, _log(server)) for name, server in servers.items()}
+    if lacking := [name for name in matches if not matches[name]]:
         raise UsageError(f"{lacking[0]} does not log {what}")
-    return {name: values[-1] for name, values in found.items()}
+    return {name: values[-1] for name, values in matches.items()}
 
 
 def common_ports(servers: Servers) -> tuple[int, ...]:

@@ -264,8 +264,8 @@ def target_of(mount: Mount) -> str:
 def _ports(entry: Entry) -> Iterator[int]:
     yield from (port.target for port in entry.ports if port.protocol == "tcp")
     for text in entry.expose:
-        if found := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
-            yield from range(int(found[1]), int(found[2] or found[1]) + 1)
+        if match := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
+            yield from range(int(match[1]), int(match[2] or match[1]) + 1)
 
 
 def _restart(entry: Entry) -> str:

@@ -140,8 +140,8 @@ def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
     for log in (logs[name] for name in guess.in_order(logs)):
         if log.format and log.role:
             by_format[log.format.name].append(log)
-    found = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
-    return sorted((tier for tier in found if tier.voters), key=_worth, reverse=True)
+    tiers = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
+    return sorted((tier for tier in tiers if tier.voters), key=_worth, reverse=True)
 
 
 def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog] = ()) -> Tier | None:

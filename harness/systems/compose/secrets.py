@@ -89,7 +89,7 @@ def map_strings(value: Any, change: Callable[[str], Any]) -> Any:
 def filled(document: Any, values: Mapping[str, str]) -> Any:
     """The document with the value of each `${NAME}`, and with `$` for `$$`."""
     return map_strings(
-        document, lambda text: _PLACEHOLDER.sub(lambda found: values.get(found[1], found[0]) if found[1] else "$", text)
+        document, lambda text: _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]) if match[1] else "$", text)
     )
 
 
@@ -174,7 +174,7 @@ class Separator:
         pattern = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))
         return map_strings(
             resolved,
-            lambda text: pattern.sub(lambda found: self._placeholder(names[found[0]], filled(found[0], {})), text),
+            lambda text: pattern.sub(lambda match: self._placeholder(names[match[0]], filled(match[0], {})), text),
         )
 
     def _checked(self, name: str, text: str, written: Any) -> str:

@@ -232,8 +232,8 @@ class ComposeSystem(TomlSystem):
     def _on_top_of(self, base: Profile, own: Profile) -> Profile:
         """The built-in system's profile, with what the file says itself."""
         assumed, has_own_clients = self._assumed, self._file.clients is not None
-        found = [ServerPort(port) for port in assumed.ports if "ports" not in self._given]
-        found += [ServerPort(port, peers=False) for port in sorted(set(assumed.client_ports.values()))]
+        ports = [ServerPort(port) for port in assumed.ports if "ports" not in self._given]
+        ports += [ServerPort(port, peers=False) for port in sorted(set(assumed.client_ports.values()))]
         return replace(
             base,
             features=replace(
@@ -245,7 +245,7 @@ class ComposeSystem(TomlSystem):
             ),
             known_limits=(*base.known_limits, *own.known_limits),
             settings={key: value for key, value in base.settings.items() if key in assumed.settings} | {**own.settings},
-            ports=(*own.ports, *found),
+            ports=(*own.ports, *ports),
             clients=own.clients if has_own_clients else None if assumed.no_clients else base.clients,
             client_port=base.default_port,
             reports_from="the level and the layout of the members' logs",
