@@ -42,7 +42,7 @@ def peers(services: Collection[Service], known: Collection[str]) -> list[str]:
     """The other services that look like one more of these members.
 
     Such a service and all members name each other.  Or it has a member's image, and all members name it, or its name
-    differs from that member's only in its numbers.
+    differs from that member's only in its numbers and it has each flag that they all have, such as Consul's `-server`.
     """
     named = {one.name: _named_by(one, services) for one in services}
     own = [one for one in services if one.name in known]
@@ -50,7 +50,8 @@ def peers(services: Collection[Service], known: Collection[str]) -> list[str]:
     def is_peer(one: Service) -> bool:
         alike = [member for member in own if _repository(member) == _repository(one)]
         is_named = all(one.name in named[name] for name in known)
-        return (is_named and (bool(alike) or named[one.name] >= {*known})) or _stem(one) in map(_stem, alike)
+        is_numbered = _stem(one) in map(_stem, alike) and _flags(one) >= set.intersection(*map(_flags, own))
+        return (is_named and (bool(alike) or named[one.name] >= {*known})) or is_numbered
 
     return in_order({one.name for one in services if is_peer(one)} - {*known} - jobs(services))
 
@@ -85,6 +86,10 @@ def _repository(one: Service) -> str:
 
 def _stem(one: Service) -> str:
     return re.sub(r"\d+", "", one.name)
+
+
+def _flags(one: Service) -> set[str]:
+    return {word.partition("=")[0] for word in one.container.command or () if word.startswith("-")}
 
 
 def _named_by(one: Service, services: Iterable[Service]) -> set[str]:

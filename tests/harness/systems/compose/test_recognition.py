@@ -158,6 +158,12 @@ def test_a_member_that_is_slow_is_not_taken_for_a_service(other: Service, peers:
     assert document.checked_tier(named, Path("compose.yaml"), logs, [], services).members == ["e1", "e2", "e3"]
 
 
+def test_an_agent_that_is_named_like_the_servers_lacks_one_of_their_flags() -> None:
+    servers = [service(f"c{n}", command=f"--server=c{n}") for n in (1, 2, 3)]
+    others = [service("c4", command="--join=c1"), service("c5", command="--server=c5")]
+    assert guess.peers([*servers, *others], ["c1", "c2", "c3"]) == ["c5"]
+
+
 def test_a_broker_that_is_named_like_the_controllers_is_not_missed() -> None:
     logs = logs_of(**{f"k{sid}": kraft(sid, controller=sid < 4) for sid in range(1, 5)})
     assert document.missing_members(FILE, recognition.tiers(logs)[0], logs, [*map(service, logs)]) == []
