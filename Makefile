@@ -28,7 +28,7 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 
 # A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
-ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases or long_journey or vms
+ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases or long_journey or members or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
@@ -109,6 +109,9 @@ test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog
 
 test-compose: $(TOOLS) host-packages test-packages ## Compose files and images, from the first run to a pack (30 minutes)
 	$(PYTEST) -m compose
+
+test-members: $(TOOLS) host-packages test-packages ## Changes of membership on five systems, in several seeds (an hour)
+	$(PYTEST) -m members
 
 test-incidents: $(TOOLS) host-packages test-packages ## Imports of real runs' logs, and guessed schedules (30 minutes)
 	$(PYTEST) -m incidents

@@ -37,7 +37,9 @@ from onethrone.checker.schema import (
     Lead,
     LeaderEvidence,
     LeaseTerms,
+    Members,
     Phase,
+    Reconfigure,
     Recovered,
     Repaired,
     RunOp,
@@ -57,6 +59,7 @@ _CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "group": GroupOp,
     "label": GroupLabel,
     "service-exited": ServiceExit,
+    "reconfigure": Reconfigure,
     "end": End,
 }
 _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
@@ -68,6 +71,7 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "repaired": Repaired,
     "starved": Starved,
     "recovered": Recovered,
+    "members": Members,
     "act": Act,
     "lead": Lead,
     "want": Want,
@@ -125,7 +129,7 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
         if f == "status" and run is not None and from_server:
             _check_status(op, run)
         return False
-    if kind is not FaultOp and op.type != "info":
+    if kind is not FaultOp and kind is not Reconfigure and op.type != "info":
         raise InvalidValue(f"{f!r} is a report, so its type must be 'info', not {op.type!r}")
     try:
         value: Any = _convert_state(op.value) if kind is State else _convert(op.value, kind)

@@ -54,7 +54,8 @@ class ServerEntry(msgspec.Struct):
     """One server of the ensemble.  Participants vote.  ZooKeeper's observers and the candidates for a lease do not."""
 
     sid: int
-    role: Literal["participant", "observer", "candidate"] = "participant"
+    role: Literal["participant", "observer", "candidate", "spare"] = "participant"
+    """Its role at the start.  A spare is no member and does not run, until a change adds it (`checker.membership`)."""
     system: str = ""
     """The server's system, in an ensemble that mixes several."""
     uses: list[str] | None = None
@@ -625,6 +626,40 @@ class Stream(msgspec.Struct):
     received: Count | None = None
 
 
+ChangeAction = Literal["add-voter", "add-learner", "promote", "remove"]
+
+
+class Reconfigure(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of `reconfigure`: one step of a change of members (`checker.membership`).
+
+    Its `invoke` is followed by `ok` if the system accepted it and a server lists it, by `fail` if the system refused
+    it, or by `info` if nobody knows.
+    """
+
+    change: str
+    """Unique in the history, such as "f3.2"."""
+    action: ChangeAction
+    host: str
+    fault: str = ""
+    """The fault whose procedure it belongs to."""
+    via: str = ""
+    """The server that was asked last."""
+    empty: bool = False
+    """Whether the host's server starts with empty data.  It is then a new server, whatever ran there before."""
+
+
+class Members(msgspec.Struct, frozen=True):
+    """A configuration, by host.  As the value of `members`: what one server lists.
+
+    Attributes:
+        voters: The members that vote.
+        learners: The members that do not.
+    """
+
+    voters: tuple[str, ...]
+    learners: tuple[str, ...] = ()
+
+
 class ServiceExit(msgspec.Struct):
     """The value of `service-exited`: the first time that a service exited by itself after the set-up."""
 
@@ -671,6 +706,8 @@ SORTED_TYPES: tuple[type, ...] = (
     Repaired,
     Starved,
     Recovered,
+    Reconfigure,
+    Members,
     FaultOp,
 )
 """The value types of the ops that are sorted by time."""

@@ -35,10 +35,11 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes
+from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
+from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Clients, Connect
 
@@ -111,6 +112,10 @@ class Ensemble:
         is_store: Whether candidates on other hosts keep a lease in it.  Its servers must then accept clients at
             `Node.address`, too.
         owners: For each address that a `new-address` fault has given out so far, its host.  See `host_at`.
+        spares: The hosts of `nodes` that are no members at the start.  Only a system with `ServerSpec.membership` gets
+            any.  See `initial_nodes`.
+        joined: For each host whose server joins or has joined during the run, the members once it has.  The harness
+            fills it in before it asks for that server's `ServerSpec` again.
     """
 
     nodes: Mapping[str, Node]
@@ -121,6 +126,26 @@ class Ensemble:
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
     is_store: bool = False
     owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+    spares: Collection[str] = ()
+    joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
+
+    @property
+    def initial_nodes(self) -> dict[str, Node]:
+        """The members at the start, by host: `nodes` without the spares."""
+        return {host: node for host, node in self.nodes.items() if host not in self.spares}
+
+    def members_for(self, host: str) -> dict[str, Node]:
+        """List the members that belong in a server's configuration.
+
+        Args:
+            host: A host of the ensemble.
+
+        Returns:
+            By host, the members that its server joins, or else those at the start.  It is always one of them.
+        """
+        joined = self.joined.get(host)
+        hosts = {host, *(joined.voters + joined.learners if joined else self.initial_nodes)}
+        return {other: node for other, node in self.nodes.items() if other in hosts}
 
     def host_at(self, address: str) -> str | None:
         """Find the host of an address in a log.  Call it for each line, since hosts may move.
@@ -630,6 +655,7 @@ class ServerSpec:
             started, and must wait until they are ready.
         step_down: A command that asks the server to step down, for the fault of that name.  It must print the server's
             response, and exit with 0 if the server received the request, whether it leads or not.
+        membership: How to list and change the members through this server.  With None, they never change.
         status: Queries the server's state, as a second witness beside its log.  If the two contradict each other, the
             verdict is unknown rather than invalid.  Takes a function that connects to a port of the host, and a
             deadline in seconds.  Returns one report for each group, of which only `role`, `leader`, `epoch` and `group`
@@ -671,6 +697,7 @@ class ServerSpec:
     init: Callable[[float], Sequence[Sequence[str]]] | None = None
     prepare: Sequence[str] = ()
     step_down: Sequence[str] = ()
+    membership: Reconfiguration | None = None
     status: Callable[[Connect, float], Iterable[StateReport]] | None = None
     state_files: StateFiles | None = None
     inspection: Inspection | None = None
