@@ -15,6 +15,7 @@ The rules:
 3.  Feed the ops in the order of time if you can, or else as they arrive.
 4.  An op whose value does not have the checker's type changes nothing.  No op is modified.
 5.  A candidate for a lease has no transitions but its starts and stops.  Its acts are in `lease_leaderships`.
+6.  `roster` says who is a member when.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -41,6 +42,7 @@ import msgspec
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
+from onethrone.checker.membership import Membership
 from onethrone.checker.schema import (
     Act,
     End,
@@ -49,7 +51,9 @@ from onethrone.checker.schema import (
     GroupOp,
     Lead,
     LeaseTerms,
+    Members,
     Phase,
+    Reconfigure,
     RunOp,
     Started,
     Stopped,
@@ -58,6 +62,7 @@ from onethrone.checker.schema import (
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.common.leaders import LeaderEvent, Leaders, Leadership, LeadershipStart
 from onethrone.harness.common.lease_leaderships import LeaseLeadership, LeaseLeaderships
+from onethrone.harness.common.roster import Roster, StatusChange
 from onethrone.harness.common.transitions import Transition, transition_of, typed
 
 STARTING_OPS = 1000
@@ -211,7 +216,7 @@ class Note(NamedTuple):
     op: int
 
 
-Event = LeaderEvent | Acted | FaultStep | PhaseStart
+Event = LeaderEvent | Acted | FaultStep | PhaseStart | StatusChange
 """What an op changed."""
 
 
@@ -237,6 +242,7 @@ class Timeline:
         self.leaderships: list[Leadership] = []
         self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
         """Those of the candidates for a lease; the leaderships are then the store's."""
+        self.roster = Roster(Membership({}))
         self.faults: dict[str, InjectedFault] = {}
         self.phases: list[PhaseStart] = []
         self.notes: list[Note] = []
@@ -291,18 +297,36 @@ class Timeline:
 
     @property
     def voters(self) -> list[str]:
-        """The hosts that vote in the timeline's group."""
+        """The hosts that may vote in the timeline's group at some time.  See also `voters_at`."""
         voters = self.run.voters if self.run else []
+        if self.roster.changes:
+            return self.roster.all_voters
         return voters if self.group is None else [*self.members.get(self.group, voters)]
+
+    def voters_at(self, time: int) -> list[str]:
+        """The hosts that may vote in the timeline's group at this time."""
+        return self.roster.voters_at(time) if self.roster.changes else self.voters
+
+    @property
+    def has_roster(self) -> bool:
+        """Whether it is worth showing who is a member: the run has spare hosts, or its members have changed."""
+        entries = self.run.ensemble.values() if self.run else ()
+        return bool(self.roster.changes) or any(entry.role == "spare" for entry in entries)
 
     @property
     def shutdown(self) -> int:
         """When the run began to shut its servers down; just after `now` if it has not."""
         return next((phase.time for phase in self.phases if phase.phase == "end"), self.now + 1)
 
-    def is_quorum(self, hosts: Iterable[str]) -> bool:
-        """Whether these servers are a quorum of the timeline's group."""
+    def is_quorum(self, hosts: Iterable[str], time: int | None = None) -> bool:
+        """Whether these servers are a quorum of the timeline's group at this time, or else now.
+
+        While a change of members is undecided, they have to be one in every possible configuration.
+        """
         voters = set(hosts).intersection(self.voters)
+        if self.roster.changes:
+            voter_sets = self.roster.voter_sets_at(self.now if time is None else time)
+            return all(2 * len(voters & voter_set) > len(voter_set) for voter_set in voter_sets)
         if self.run is None or self.group is not None:
             return 2 * len(voters) > len(self.voters)
         return self.run.quorums().is_quorum({self.run.sid(host) for host in voters})
@@ -365,23 +389,31 @@ class Timeline:
         fields = op.value if isinstance(op.value, dict) else {}
         try:
             if op.process == "controller":
-                return self._feed_controller(op, fields)
-            if op.process == "nemesis":
-                return self._feed_nemesis(op, fields)
-            return self._feed_server(op.process, op, fields)
+                events = self._feed_controller(op, fields)
+            elif op.process == "nemesis":
+                events = self._feed_nemesis(op, fields)
+            else:
+                events = self._feed_server(op.process, op, fields)
         except msgspec.ValidationError:
             return []
+        if self.roster.is_undecided:
+            running = [host for host, state in self.leaders.latest.items() if state.role != "down"]
+            events += self.roster.decide(op.time, running)
+        return events
 
     def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
         if op.f == "run" and self.run is None:
             self.run = typed(fields, RunOp)
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
+            self.roster = Roster(Membership.of(self.run))
             self.lease_leaderships = LeaseLeaderships(self.run.lease) if self.run.lease else self.lease_leaderships
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
         elif op.f == "group":
             group = typed(fields, GroupOp)
             self.members[group.group] = group.members
+        elif op.f == "reconfigure":
+            return [*self.roster.on_change(op, typed(fields, Reconfigure))]
         elif op.f == "label":
             label = typed(fields, GroupLabel)
             self.labels[label.group] = label.label
@@ -408,6 +440,8 @@ class Timeline:
                 errors.append(Note(op.time, str(fields.get("line") or fields.get("signature")), op.index))
         if op.f == "recovered" and host in self.candidates:
             self.lease_leaderships.resume(host, op.time)
+        if op.f == "members":
+            self.roster.on_members(host, typed(fields, Members))
         transition = transition_of(op)
         return self._enter(transition) if transition else []
 

@@ -9,6 +9,7 @@ What is where, from the top (each is a *process* to the viewer, with *threads* i
     run         the phases, and an instant for each violation
     servers     a track each: its role, and in it its phase, with all that it reported; and one for each of its groups
                 a candidate for a lease has a second track, with a slice for each time in which it kept acting
+                if the members change, each host has a track with its status as a member
     faults      a track a kind: from when it may have been in force, and in it, while it surely was, its hosts
     messages    a track a server: what it sent and what arrived, with an arrow between the two
     clients     a track each: its operations
@@ -196,6 +197,14 @@ class _Trace:
                 _acting(tid, span, leadership) for leadership in leaderships.of(host) for span in leadership.spans
             )
 
+    def _members(self) -> Iterator[Event]:
+        for host, entries in self._timeline.roster.statuses.items() if self._timeline.has_roster else ():
+            track = _Track(SERVERS, next(self._tids))
+            yield from _thread(SERVERS, track.tid, f"{host} as a member")
+            for _, time, status, change in entries:
+                yield from track.show(time, [status], {"op": change.op} if change else None)
+            yield from track.show(self.now, [])
+
     def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
         for track in self._groups.get(host, {}).values():
             yield from track.show(ns, [])
@@ -207,6 +216,7 @@ class _Trace:
             yield from self._leave_groups(host, self.now)
             yield from track.show(self.now, [])
         yield from self._acts()
+        yield from self._members()
         for fault in self._faults.values():
             yield from fault.end(self.now, 0)
         for process, invocation in self._pending.items():

@@ -11,6 +11,7 @@ lets only our own blocks run or style, so text from a host stays text even if a 
     lease_view                in a run with a lease: the takeovers, and the overlaps that are only limits
     incident_*, comparison    what imported logs show, and whether a run repeats it
     logs, log_*               the servers' logs on the run's clock
+    members                   changes of membership, and who was a member when
     clients                   latency and throughput
     next_steps, doubts        the commands to continue with, and why a verdict is unknown
     drawing, lanes, faults    what the script draws on the timeline

@@ -48,6 +48,7 @@ from onethrone.harness.report.lanes import Lanes
 from onethrone.harness.report.lease_view import lease_view
 from onethrone.harness.report.log_excerpt import excerpt
 from onethrone.harness.report.logs import ServerLogs
+from onethrone.harness.report.members import member_table
 from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import known_finding, next_steps
@@ -200,6 +201,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
         "faults": _fault_table(timeline),
+        **({"members": members} if (members := member_table(timeline)) else {}),
         "clients": run.clients.view(),
         "longest_without_leader": verdict.without_leader,
         "longest_without_write": verdict.without_write,
@@ -311,7 +313,7 @@ def _summary(op: Op, words: Vocabulary) -> str:
         parts = (words.role(str(value.get("role"))), phase, epoch is not None and f"{words.epoch} {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
-    if op.f in ("act", "lead", "want") or is_custom(op) or note_text(op) is not None:
+    if op.f in ("act", "lead", "want", "reconfigure") or is_custom(op) or note_text(op) is not None:
         return visible(describe_op(op, words))
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")

@@ -16,6 +16,7 @@ from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, truncate, visible
 from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.members import roster_data
 from onethrone.harness.report.story import Story
 from onethrone.harness.report.violations import ViolationRow, violation_data
 
@@ -62,6 +63,7 @@ def run_data(
             for phase in timeline.phases
         ],
         **({"notes": notes} if notes else {}),
+        **roster_data(timeline, lane_of),
         "faults": [
             fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()
@@ -81,7 +83,7 @@ def group_data(
     bars = [(own.epoch, hosts.index(own.host), own.since, timeline.until(own)) for own in leaderships]
     members = timeline.members.get(timeline.group or "", hosts)
     return {
-        "members": [lane for lane, host in enumerate(hosts) if host in members],
+        "members": [lane for lane, host in enumerate(hosts) if host in members or timeline.has_roster],
         "lanes": lanes.columns(timeline, hosts),
         **leader_row(bars, outages),
         "connectivity": links,

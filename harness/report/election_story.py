@@ -7,8 +7,8 @@
     15.999 s  n1, the leader of term 2, is deposed by n3's higher term 8. It logs: "..."
     17.501 s  n1 becomes the leader of term 10, after 1.50 s without a leader.
 
-The most notable is one that took longer than the bound; or else one that a returning server forced on a healthy leader;
-or else the longest.  The first election of a run is not notable.
+The most notable is one that took longer than the bound; or else one that a returning or removed server forced on a
+healthy leader; or else the longest.  The first election of a run is not notable.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.report.causes.lines import StoryLine, fault_clause
+from onethrone.harness.report.causes.lines import StoryLine, change_line, fault_clause
 from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.changes.losses import Loss
 from onethrone.harness.report.changes.table import Quote
@@ -48,7 +48,7 @@ def most_notable(elections: Sequence[Election], bound_ns: int) -> Election | Non
             whole.append(election)
 
     def rank(election: Election) -> tuple[bool, bool, int]:
-        returned = election.loss is not None and election.loss.returned
+        returned = election.loss is not None and (election.loss.returned or election.cause == "disrupted")
         return election.length_ns > bound_ns, returned, election.length_ns
 
     return max((election for election in whole if election.loss), key=rank, default=None)
@@ -59,12 +59,14 @@ def election_story(election: Election, quote: Quote | None, stretches: Stretches
     loss = election.loss
     assert loss is not None
     lines = [*_prelude(loss, stretches, words), _loss_line(loss, quote, words), _outcome(election, words)]
-    lines[-1:-1] = islice(_wait(election, stretches, words), LINES_MAX - len(lines))
+    lines[-1:-1] = islice(_wait(election, stretches, words), max(0, LINES_MAX - len(lines)))
     lines = sorted((_printable(line) for line in lines), key=lambda line: line.time)
     why = f"After a {words.leader} was lost, the longest time without one was {duration(election.length_ns)}."
     if loss.returned:
         deposed = "probably deposed" if loss.inferred else "deposed"
         why = f"{loss.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
+    if loss.cause == "disrupted":
+        why = f"{loss.servers[0]} had been removed, and still {'probably ' * loss.inferred}deposed the {words.leader}."
     faults = [visible(loss.fault.id)] if loss.fault else []
     servers = [visible(host) for host in (loss.leadership.host, *loss.servers)]
     return Story(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))
@@ -77,6 +79,9 @@ def _printable(line: StoryLine) -> StoryLine:
 def _prelude(loss: Loss, stretches: Stretches, words: Vocabulary) -> Iterator[StoryLine]:
     """A fault that was not enough by itself, and what the server did that came back from it."""
     fault = loss.fault
+    if loss.change and loss.cause != "removed":
+        line = change_line(loss.change, loss.time)
+        yield line._replace(text=sentence(line.text, stretches.hosts))
     if fault is None or not loss.is_suspect:
         return
     yield StoryLine(
@@ -118,7 +123,7 @@ def _wait(election: Election, stretches: Stretches, words: Vocabulary) -> Iterat
                 text = f"{sentence(fault_clause(fault, begins=False), fault.hosts)} {line.text}"
                 line = line._replace(text=text, fault=fault.id)
             yield line
-    hosts = [election.winner.host] if election.winner else stretches.voters
+    hosts = [election.winner.host] if election.winner else stretches.voters(since, election.until)
     activities = [activity for host in hosts for activity in stretches.activities(host, since, election.until)]
     telling = [a for a in activities if a.doing != "following" and 10 * a.duration_ns > election.length_ns]
     if telling:

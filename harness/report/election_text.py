@@ -19,6 +19,7 @@ from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.logs import LogLine, ServerLogs
+from onethrone.harness.report.members import change_name
 from onethrone.harness.report.outages import Activity
 from onethrone.nemesis.formatting import join_names
 
@@ -58,6 +59,12 @@ def describe_loss(loss: Loss, words: Vocabulary, in_story: bool = False) -> str:
         "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
     }
     circumstances = _circumstances(loss) if loss.starved or not in_story else ""
+    if (
+        loss.change
+        and loss.cause not in ("removed", "disrupted")
+        and (not loss.fault or loss.fault.id != loss.change.step.fault)
+    ):
+        circumstances += f", while {change_name(loss.change)} {tense['was']} undecided"
     return visible(f"{CAUSES[loss.cause].in_run.format_map(fields)}{circumstances}.")
 
 

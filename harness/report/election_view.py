@@ -230,7 +230,7 @@ def _server_accounts(
     stretches: Stretches, since: int, until: int, logs: ServerLogs, words: Vocabulary
 ) -> list[ServerAccount]:
     accounts = []
-    for host in stretches.voters:
+    for host in stretches.voters(since, until):
         text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
         give_ups = stretches.give_ups(host, since, until)
         if len(give_ups) > 1:

@@ -59,6 +59,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_commands(path, verdict),
         *_log_lines(view["story_log"], verdict.election.contender),
         *_violations(view["violated"]),
+        *_members(view),
         *_limits(view),
         *_fault_damage(verdict),
         "### Set-up",
@@ -187,6 +188,14 @@ def _contract(view: Mapping[str, Any]) -> Iterator[str]:
         yield text(f"The test has {lease.setup}. A candidate acts when {seen}. No clock of a candidate is used.")
 
 
+def _members(view: Mapping[str, Any]) -> Iterator[str]:
+    if table := view.get("members"):
+        yield from ("### Changes of membership", text(table.lead))
+        cells = ((timestamp(row.since), row.change, row.outcome, row.voters) for row in table.rows)
+        rows = (f"| {' | '.join(map(text, row))} |" for row in cells)
+        yield "\n".join(["| at | change | outcome | voters after it |", "|---|---|---|---|", *rows])
+
+
 def _limits(view: Mapping[str, Any]) -> Iterator[str]:
     if (lease := view.get("lease")) and lease.limits:
         yield "### Overlaps that broke no promise"
@@ -244,7 +253,8 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
     yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
     where = ["simulated"] if run["simulated"] else []
     seed = [f"seed {run['seed']}"] if run["seed"] else []
-    hosts = plural(len(view["hosts"]), "server")
+    spares = sum(host["role"] == "spare" for host in view["hosts"])
+    hosts = plural(len(view["hosts"]) - spares, "server") + (f" and {plural(spares, 'spare')}" if spares else "")
     if lease := view.get("lease"):
         hosts = lease.setup
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])

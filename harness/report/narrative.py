@@ -8,6 +8,7 @@ from typing import Any
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, is_custom, note_text
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.common.roster import describe_change
 from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict, compact, truncate
 from onethrone.nemesis.faults import KINDS
@@ -50,11 +51,8 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         if op.type == "ok" and value.get("step") != "arm":
             return f"{_describe_step(op.f, value)} ({value.get('fault')})"
         return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_STEP_OUTCOMES[op.type]}"
-    if op.f == "phase":
-        phase = str(value.get("phase"))
-        return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
-    if op.f == "service-exited":
-        return f"the service {value.get('service')} exits"
+    if op.f in ("phase", "reconfigure", "service-exited"):
+        return _describe_controller(op, value)
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}
@@ -62,7 +60,17 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
     predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
     predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
     predicates["address"] = f"now has the address {value.get('address')}"
+    predicates["members"] = f"lists the voters {compact(value.get('voters'))}"
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
+
+
+def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
+    if op.f == "reconfigure":
+        return f"{describe_change(str(value.get('action')), str(value.get('host')))} is {_STEP_OUTCOMES[op.type]}"
+    if op.f == "phase":
+        phase = str(value.get("phase"))
+        return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
+    return f"the service {value.get('service')} exits"
 
 
 def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:

@@ -59,7 +59,11 @@ class Stretches:
         self._faults = FaultIndex(timeline)
         ensemble = timeline.run.ensemble if timeline.run else {}
         self._host_of = {server.sid: host for host, server in ensemble.items()}
-        self.hosts, self.voters = list(timeline.transitions), timeline.voters
+        self.hosts = list(timeline.transitions)
+
+    def voters(self, since: int, until: int) -> list[str]:
+        """The hosts that may vote at the start or at the end of a stretch."""
+        return list(dict.fromkeys(self._timeline.voters_at(since) + self._timeline.voters_at(until)))
 
     def names_right_at(self, time: int) -> InjectedFault | None:
         """The fault of names that ended at this time, in ns, if one did."""
@@ -92,7 +96,7 @@ class Stretches:
 
     def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
         times = {state.time for state in self._states(host, since, until)}
-        for peer in self.voters:  # it can answer from its first report until it goes down
+        for peer in self._timeline.voters:  # it can answer from its first report until it goes down
             changes = pairwise(self._states(peer, since, until))
             times |= {after.time for before, after in changes if before.is_report != after.is_report}
         impacts = self._faults.during(since - BACKOFF_MAX_NS, until)
@@ -119,7 +123,7 @@ class Stretches:
             return Activity("starting", state, duration_ns)
         follows = state.role in ("FOLLOWING", "OBSERVING")
         leader = self._host_of.get(state.leader) if follows and state.leader is not None else None
-        needed = [leader] if leader else [peer for peer in self.voters if peer != host]
+        needed = [leader] if leader else [peer for peer in self._timeline.voters_at(time) if peer != host]
         unreachable = tuple(peer for peer in needed if self._is_unreachable(host, peer, time, impacts))
         faults = [impact for impact in impacts if any(impact.keeps_from(host, peer) for peer in unreachable)]
         if not unreachable:

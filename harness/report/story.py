@@ -13,6 +13,7 @@
 2.  It names at most two faults.  If it names none, it says so.
 3.  What the history only suggests is marked as inferred.
 4.  If there is room, it has the test's last note before the violation.
+5.  It names the change of members that was undecided when the harm was done, or else one that had just taken effect.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.roster import Roster
 from onethrone.harness.report.causes import crashes, elections, leases, reads, surroundings, waits, writes
-from onethrone.harness.report.causes.lines import FAULTS_MAX, Diagnosis, StoryLine
+from onethrone.harness.report.causes.lines import FAULTS_MAX, Diagnosis, StoryLine, change_line
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.report.narrative import describe_note, describe_op
@@ -111,6 +113,7 @@ def tell(record: RunRecord, violation: Violation) -> Story:
     is_unexplained = bool(violation.code) and reasoning is None
     cause = surroundings.around(record.group_of(violation), violation, proof) if is_unexplained else cause
     cause = cause or _only_the_proof(violation, proof, record.timeline.words)
+    cause = _with_change(cause, record.timeline.roster)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(StoryLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     story = story_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
@@ -132,6 +135,20 @@ def story_from(cause: Diagnosis, record: RunRecord) -> Story:
         list(cause.servers),
         _focus(cause.moment, lines, record.timeline.now),
     )
+
+
+def _with_change(cause: Diagnosis, roster: Roster) -> Diagnosis:
+    since, until = cause.moment
+    begun = [change for change in roster.changes.values() if change.requested <= until and change.outcome != "fail"]
+    undecided = [change for change in begun if change.decided is None or change.decided > since]
+    recent = [change for change in begun if change.voters is not None and since - (change.decided or 0) <= NEAR_NS]
+    if not (changes := undecided or recent) or any(line and line.op == changes[-1].op for line in cause.lines):
+        return cause
+    line = change_line(changes[-1], since)
+    if not undecided:
+        return cause._replace(lines=[*cause.lines[: LINES_MAX - 1], line, *cause.lines[LINES_MAX - 1 :]])
+    why = f"{cause.why}; {changes[-1].noun} was undecided at the time"
+    return cause._replace(why=why, lines=[*cause.lines[:2], line, *cause.lines[2:]])
 
 
 def _only_the_proof(violation: Violation, proof: list[Op], words: Vocabulary) -> Diagnosis:

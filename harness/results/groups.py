@@ -31,7 +31,9 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
         if op.process == "controller" and op.f == "run":
             msgspec.convert(value, RunOp)
             ensemble = {
-                host: {**server, "role": "participant" if host in members else "observer"}
+                host: server
+                if server.get("role") == "spare"
+                else {**server, "role": "participant" if host in members else "observer"}
                 for host, server in value["ensemble"].items()
             }
             overrides = {"ensemble": ensemble, "quorum": {"kind": "majority"}, "groups": None}

@@ -34,6 +34,7 @@ from typing import TextIO
 
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.roster import UNDECIDED
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.watch.status import RunStatus, ServerStatus
@@ -239,12 +240,14 @@ def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]
     elif kind == "down":
         role, style = "down", DIM
     elif not kind:
-        role, style = "no report yet", DIM
+        role, style = "" if server.member == "spare" else "no report yet", DIM
     elif kind in ("looking", "elected"):
         style = YELLOW
     line: list[Part] = [(f"{server.host:<{name}}  ", "")]
     if columns >= 80 and (system := max(len(other.system) for other in status.servers.values())):
         line.append((f"{server.system:<{system}}  ", DIM))
+    if member := max(len(other.member) for other in status.servers.values()):
+        line.append((f"{server.member:<{member}}  ", YELLOW if server.member in UNDECIDED.values() else DIM))
     line.append((f"{role:<{16 if status.timeline.lease else 9}}  ", style))
     if columns >= 60 and status.has_phases:
         line.append((f"{server.phase:<15}  ", DIM))

@@ -29,6 +29,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.leaders import Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
+from onethrone.harness.common.roster import StatusChange
 from onethrone.harness.common.timeline import (
     Acted,
     CandidateState,
@@ -72,6 +73,8 @@ class ServerStatus(NamedTuple):
     leader: int | None = None
     epoch_name: str = ""
     """What the system calls `epoch`; for a candidate, "token"."""
+    member: str = ""
+    """Such as "voter", "spare" or "leaving"; empty in a run whose members cannot change."""
 
 
 class Interval(NamedTuple):
@@ -165,6 +168,8 @@ class RunStatus:
                     leader=state.leader,
                 )
                 server = self._as_store(server) if self.timeline.lease else server
+            if self.timeline.has_roster:
+                server = server._replace(member=self.timeline.roster.statuses[host][-1].status)
             servers[host] = server
         return servers
 
@@ -280,6 +285,8 @@ class RunStatus:
                     self._log(
                         op, "leader", f"{leadership.host} stops leading: {state.reason or self.role_name(state.role)}"
                     )
+            case StatusChange(host=host, status=status):
+                self._log(op, "server", f"{host} is {'a ' * (status in ('spare', 'learner', 'voter'))}{status}")
             case FaultStep():
                 self._record_fault(op, event)
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from onethrone.checker.schema import Granted
 from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.roster import RecordedChange
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.record import SLACK_NS, Group, Hit, Regression
@@ -100,10 +101,23 @@ def fault_line(hit: Hit | None, hosts: Sequence[str] = (), outcome: str = "") ->
     return StoryLine(hit.since, text, fault.op, host, fault.id, not hit.hard or fault.outcome != "verified")
 
 
+def change_line(change: RecordedChange, time: int) -> StoryLine:
+    """The line for the start of a change of members, with what had become of it at `time`."""
+    outcome = "and stays undecided"
+    if change.decided is not None:
+        after = duration(change.decided - change.requested)
+        outcome = f"and is undecided for {after}" if change.decided > time else f"and takes effect within {after}"
+    return StoryLine(
+        change.requested, f"{change.noun} begins, {outcome}", change.op, change.step.host, change.step.fault or None
+    )
+
+
 def down_line(group: Group, down: Transition, outcome: str = "", hosts: Sequence[str] = ()) -> StoryLine:
     """The line for a server that went down, with the fault that did it.  `outcome` is that for `hosts`, or for it."""
     how = "is shut down at the end of the run" if group.is_over(down.time) else "stops by itself"
     line = StoryLine(down.time, f"{down.host} {how}", down.op, down.host)
+    if removal := group.timeline.roster.removal_of(down.host, down.time):
+        line = line._replace(text=f"{down.host} stops after its removal", fault=removal.step.fault or None)
     if hit := group.took_down(down):
         later = list(group.between(down.host, hit.since + SLACK_NS, down.time - 1))
         if later and later[-1].is_report and not is_graceful(hit.fault):

@@ -43,7 +43,7 @@ _HARD = ("down", "asked", "paused", "drops")
 _SOFT = ("disk", "cpu", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
 """The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
-_EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "transferred": "asked"}
+_EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "transferred": "asked", "removed": "asked"}
 """The effect behind each cause of a loss, other than lost links."""
 
 
@@ -280,10 +280,10 @@ class Group:
         """The hard faults that together left a leader no quorum, the one that cost it the most voters first."""
         by_voter = {
             voter: strongest(self._hard_between(leader, voter, since, until), since, until)
-            for voter in self.voters
+            for voter in self.timeline.voters_at(until)
             if voter != leader
         }
-        if self.timeline.is_quorum([leader, *(voter for voter, hit in by_voter.items() if hit is None)]):
+        if self.timeline.is_quorum([leader, *(voter for voter, hit in by_voter.items() if hit is None)], until):
             return []
         hits = [hit for hit in by_voter.values() if hit]
         voters = Counter(hit.fault.id for hit in hits)
@@ -335,7 +335,7 @@ class Group:
     def _lost_supporter(self, attempt: Departure) -> Hit | None:
         """The fault that cost a server a supporter while it tried to lead.  It may have had none to spare."""
         leader, since, until = attempt.before.host, attempt.before.time, attempt.after.time
-        voters = (voter for voter in self.voters if voter != leader)
+        voters = (voter for voter in self.timeline.voters_at(since) if voter != leader)
         hits = ((voter, hit) for voter in voters for hit in self._hard_between(leader, voter, since, until))
         lost = [hit for voter, hit in hits if self.leader_of(self.state_at(voter, hit.since - 1)) == leader]
         return strongest(lost, since, until)

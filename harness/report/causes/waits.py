@@ -59,7 +59,8 @@ class _Wait:
         """The fault on a server outside the majority, if the others had no vote to spare without it."""
         members = self.violation.servers
         hit = self.group.kept_apart(self.stuck[0], host, self.since, self.violation.time)
-        return hit if hit and hit.hard and not self.leaders and not self.group.timeline.is_quorum(members[1:]) else None
+        has_spare_vote = self.group.timeline.is_quorum(members[1:], self.violation.time)
+        return hit if hit and hit.hard and not self.leaders and not has_spare_vote else None
 
     def awaited(self, host: str) -> str | None:
         """The leader that a server chose most often, if that is no member of the majority."""
@@ -142,7 +143,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
     # What once cost a server its leader is over if it has followed one since.
     astray = [host for host in wait.stuck if host in wait.leaders or not settled(group.state_at(host, violation.time))]
     origins += [departure_line(group, host, violation.time) for host in astray]
-    origins += [fault_line(wait.absent_member(host)) for host in group.voters if host not in violation.servers]
+    origins += [fault_line(wait.absent_member(host)) for host in _absent(group, violation)]
     known = [line for line in origins if line is not None]
     lines = [
         wait.overdue_line(),
@@ -168,8 +169,7 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     leaders = _Wait(group, violation, since).leaders
     roles = f"{leaders[0]} was the {group.words.leader}" if len(leaders) == 1 else f"{hosts} could reach each other"
     first, last = proof[0], proof[-1]
-    absent = [host for host in group.voters if host not in violation.servers]
-    hits = [hit for host in absent for hit in group.hits(host, violation.time, violation.time)]
+    hits = [hit for host in _absent(group, violation) for hit in group.hits(host, violation.time, violation.time)]
     lines = [
         StoryLine(violation.time, f"The bound of {_bound(violation)} runs out; {hosts} are a healthy majority"),
         StoryLine(since, f"From here on, no write succeeds. {_describe_try(first)}", first.index, first.server),
@@ -177,6 +177,11 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
         StoryLine(until, f"The last try, {duration(until - since)} later. {_describe_try(last)}", last.index),
     ]
     return Diagnosis(f"{roles}, but the clients' tries failed{error}", lines, (since, until), servers=leaders)
+
+
+def _absent(group: Group, violation: Violation) -> list[str]:
+    """The voters outside a violation's majority."""
+    return [host for host in group.timeline.voters_at(violation.time) if host not in violation.servers]
 
 
 def _describe_try(op: Op) -> str:

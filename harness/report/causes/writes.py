@@ -77,7 +77,7 @@ def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     read = proof[-1]
     final = StoryLine(read.time, f"The final read on {host} lacks {plural(lost, 'write')}{others}", read.index, host)
     lacking = {server for other in group.record.violations if other.code == "lost-write" for server in other.servers}
-    everywhere = lacking.issuperset(group.voters)
+    everywhere = lacking.issuperset(group.timeline.voters_at(read.time))
     cause = (
         _never_committed(group, write)
         or (_read_too_early(group, write) if violation.numbers.get("only_read") == lost else None)
@@ -132,7 +132,7 @@ def _stale_winner(group: Group, write: _Write, lacking: set[str]) -> Diagnosis |
 
 def _logs_compared(group: Group, state: Transition, winner: Leadership) -> str:
     """Where the winner's log ended, and the longest log of another running server if that was ahead."""
-    others = (group.state_at(host, winner.elected) for host in group.voters)
+    others = (group.state_at(host, winner.elected) for host in group.timeline.voters_at(winner.elected))
     best = max(filter(None, others), key=lambda other: other.last_zxid or 0, default=state)
     ahead = f", {best.host}'s at {best.last_zxid:#x}" if (best.last_zxid or 0) > (state.last_zxid or 0) else ""
     return f"its log ends at zxid {state.last_zxid:#x}{ahead}"
@@ -210,7 +210,7 @@ def _enabler(group: Group, write: _Write, winner: Leadership, since: int) -> tup
         line = fault_line(hit if hit and hit.since >= early.time - SLACK_NS else None, [host], outcome)
         line = (line or StoryLine(early.time, f"{host} {outcome}"))._replace(op=early.op, host=host)
         return f"{host} stored {epoch} before it had caught up, so it could {_WIN}", [line]
-    holders = [voter for voter in group.voters if not _was_away(group, write, voter)]
+    holders = [voter for voter in group.timeline.voters_at(write.done) if not _was_away(group, write, voter)]
     if restarts := _restarts_without(group, write, holders, winner.elected):
         return _won_after(group, restarts, host), [*regression_lines(group, restarts)]
     flaw = next((f"{host} {flaw}" for code, flaw in _FLAWS.items() if code in group.flaws(winner)), "")

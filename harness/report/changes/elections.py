@@ -148,7 +148,7 @@ class _Group:
     def _starved(self, time: int) -> tuple[str, ...]:
         cluster = self._account.cluster
         starvation, since = cluster.fault_state.starvation, time - cluster.run.detection_ns
-        losses = {host: starvation.known_losses([host], since, time) for host in self._timeline.voters}
+        losses = {host: starvation.known_losses([host], since, time) for host in self._timeline.voters_at(time)}
         return tuple(
             host for host in losses if any(loss.since <= time and loss.until >= since for loss in losses[host])
         )

@@ -5,13 +5,15 @@ The cause of a loss is the first of these that fits:
 1.  A fault that was in force between the loss and its detection, and that is enough by itself: it took the leader down,
     paused it, asked it to step down, or left it without a quorum.  Of several, one that took it down as it fell, or
     else the one that began first.
-2.  The leader's process ended, although no fault took it down.
+2.  The leader was removed from the members.  Or else its process ended, although no fault took it down.
 3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
-4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.
+4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.  That server
+    may be one that was removed.
 5.  Its followers gave up on it, or it stepped down by itself.
 
 For 4 and 5, a lesser fault at the time, such as packet loss or a skewed clock, is named as a suspect.  The shutdown at
-the end of a run is no loss.  Nothing here changes a verdict.  All times are nanoseconds of the run.
+the end of a run is no loss.  A change of members that was undecided is named beside any cause.  Nothing here
+changes a verdict.  All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.harness.common.leaders import Leadership
+from onethrone.harness.common.roster import RecordedChange
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.record import Cause
@@ -52,6 +55,8 @@ class Loss(NamedTuple):
     """If no fault explains it, the hosts that had just been short of CPU time."""
     returned: bool = False
     """Whether the server that deposed it had come back from the fault, which had kept the two apart."""
+    change: RecordedChange | None = None
+    """The removal of the leader, or of the server that deposed it; or else a change that was undecided."""
 
     @property
     def is_suspect(self) -> bool:
@@ -79,6 +84,9 @@ class LossFinder:
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
+    def _voters_at(self, time: int) -> list[str]:
+        return [host for host in self._timeline.voters_at(time) if host in self._timeline.transitions]
+
     def _supports(self, state: Transition | None, leadership: Leadership) -> bool:
         """Whether a server in this state is the leader, or follows it as far as it reports."""
         if state is None or state.role != ("LEADING" if state.host == leadership.host else "FOLLOWING"):
@@ -89,7 +97,7 @@ class LossFinder:
     def first_to_give_up(self, leadership: Leadership, since: int, until: int) -> Transition | None:
         """The first report in which the leader, or a server that followed it, does so no longer."""
         reports = []
-        for host in self._voters:
+        for host in self._voters_at(since):
             if self._supports(self._timeline.state_at(host, since - 1), leadership):
                 states = self._timeline.between(host, since, until)
                 later = (state for state in states if not self._supports(state, leadership))
@@ -98,16 +106,17 @@ class LossFinder:
         return min(reports, key=lambda state: (state.time, state.host != leadership.host), default=None)
 
     def _not_following(self, leadership: Leadership, time: int) -> set[str]:
-        states = {host: self._timeline.state_at(host, time) for host in self._voters if host != leadership.host}
+        followers = (host for host in self._voters_at(time) if host != leadership.host)
+        states = {host: self._timeline.state_at(host, time) for host in followers}
         synchronized = {host for host, state in states.items() if state and state.phase in (None, "broadcast")}
         return {host for host in states if host not in synchronized or not self._supports(states[host], leadership)}
 
     def _not_running(self, time: int) -> set[str]:
-        states = {host: self._timeline.state_at(host, time) for host in self._voters}
+        states = {host: self._timeline.state_at(host, time) for host in self._voters_at(time)}
         return {host for host, state in states.items() if state is None or not state.is_report}
 
-    def _is_quorum_without(self, hosts: set[str]) -> bool:
-        return self._timeline.is_quorum(host for host in self._voters if host not in hosts)
+    def _is_quorum_without(self, hosts: set[str], time: int) -> bool:
+        return self._timeline.is_quorum((host for host in self._voters if host not in hosts), time)
 
     def _in_order(self, hosts: Iterable[str]) -> tuple[str, ...]:
         return tuple(sorted(hosts, key=self._run.sid))
@@ -123,6 +132,10 @@ class LossFinder:
             end: When the leadership ended or had a successor, whichever came first.
             noticed: The first report in which a server gave up on it.
         """
+        loss = self._explain(leadership, time, end, noticed)
+        return loss._replace(change=loss.change or next(iter(self._timeline.roster.undecided_at(time)), None))
+
+    def _explain(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Loss:
         decided = min(end, noticed.time) if noticed else end
         ended_by = leadership.ended_by
         own = ended_by if ended_by and ended_by.is_report and ended_by.time < self._timeline.shutdown else None
@@ -134,6 +147,9 @@ class LossFinder:
             for impact, cause in by_faults:
                 if impact.until >= still_in_force or leadership.host in impact.down:
                     return cause._replace(report=noticed) if cause.cause == "paused" and noticed else cause
+        if removal := self._removal(leadership, decided):
+            fault = self._timeline.faults.get(removal.step.fault)
+            return loss._replace(cause="removed", fault=fault, change=removal, inferred=removal.voters is None)
         if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
             if not takers and ended_by.time < self._timeline.shutdown:
@@ -146,6 +162,15 @@ class LossFinder:
                 return cause._replace(inferred=True)
         return self._deposed(loss, challenge) if challenge else self._given_up(loss, noticed)
 
+    def _removal(self, leadership: Leadership, time: int) -> RecordedChange | None:
+        """The change that removed a leader who fell at `time`.  Some procedures have it step down just before."""
+        for at in (time, time + self._timeout_ns):
+            removal = self._timeline.roster.removal_of(leadership.host, at)
+            fault = self._timeline.faults.get(removal.step.fault) if removal else None
+            if removal and removal.outcome != "fail" and (fault.since if fault else removal.requested) <= time:
+                return removal
+        return None
+
     def _by_fault(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
         """The loss as this fault explains it, if it is enough, given those that had begun before it."""
         leader, fault = loss.leadership.host, impact.fault
@@ -155,21 +180,21 @@ class LossFinder:
             return loss._replace(cause="paused", fault=fault)
         if leader in impact.asked:
             return loss._replace(cause="transferred", fault=fault)
-        hit = {host for host in self._voters if impact.keeps_from(leader, host)}
+        at = min(max(loss.time, impact.since), impact.until)
+        hit = {host for host in self._voters_at(at) if impact.keeps_from(leader, host)}
         if not hit:
             return None
-        at = min(max(loss.time, impact.since), impact.until)
         lost = self._not_running(at)
         if impact.since <= loss.time <= (fault.started or impact.since):  # the account of time blames it, too
             lost |= self._not_following(loss.leadership, impact.since)
         others = [other for other in impacts if other.since <= at <= other.until and other is not impact]
         for other in sorted(others, key=lambda other: -other.since):
-            kept = {host for host in self._voters if other.keeps_from(leader, host)}
+            kept = {host for host in self._voters_at(at) if other.keeps_from(leader, host)}
             lost = lost - kept if other.since > impact.since else lost | kept
         lost.discard(leader)
-        if self._is_quorum_without(lost | hit):
+        if self._is_quorum_without(lost | hit, at):
             return None
-        cut_off = impact.cut and not self._is_quorum_without(hit)
+        cut_off = impact.cut and not self._is_quorum_without(hit, at)
         servers = self._in_order(hit if cut_off else lost | hit)
         return loss._replace(cause="cut-off" if cut_off else "lost-quorum", fault=fault, servers=servers)
 
@@ -206,7 +231,7 @@ class LossFinder:
 
     def _is_isolated(self, host: str, time: int) -> bool:
         impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
-        return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters if peer != host)
+        return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters_at(time) if peer != host)
 
     def _deposed(self, loss: Loss, challenge: _Challenge) -> Loss:
         leader, own = loss.leadership.host, loss.leadership.ended_by
@@ -218,18 +243,22 @@ class LossFinder:
         fault = last.fault if last else self._suspect([challenge.host, leader], challenge.since)
         returned = last is not None and (last.fault.stop_requested or last.until + 1) <= loss.time
         loss = loss._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
+        removal = self._timeline.roster.removal_of(challenge.host, loss.time)
+        if removal and removal.voters is not None:
+            fault = self._timeline.faults.get(removal.step.fault)
+            return loss._replace(cause="disrupted", fault=fault, change=removal, inferred=not stated)
         return loss._replace(inferred=not stated, returned=returned)
 
     def _given_up(self, loss: Loss, noticed: Transition | None) -> Loss:
         leader, time = loss.leadership.host, loss.time
         impacts = self._faults.during(time, time)
-        kept = {host for host in self._voters if any(impact.keeps_from(leader, host) for impact in impacts)}
+        kept = {host for host in self._voters_at(time) if any(impact.keeps_from(leader, host) for impact in impacts)}
         absent = (kept | self._not_running(time)) - {leader}
         left = self._in_order(self._not_following(loss.leadership, time) - absent)
         loss = loss._replace(fault=self._suspect([leader, *left], time))
         if noticed is not None and noticed.host == leader and noticed.time == time:
             return loss._replace(cause="resigned")
-        if self._is_quorum_without({*absent, *left}) or (left and noticed is None):  # it may report no followers
+        if self._is_quorum_without({*absent, *left}, time) or (left and noticed is None):  # it may report no followers
             return loss
         if not left:
             return loss._replace(cause="lost-quorum", fault=None, servers=self._in_order(absent))

@@ -26,6 +26,7 @@ Cause = Literal[
     "crashed",  # its process ended, and no known fault did that
     "paused",  # it made no progress for a while: a fault paused it, or it logged a stall
     "transferred",  # it was asked to hand the lead over
+    "removed",  # it was removed from the members
     "cut-off",  # one fault cut it off from a quorum, or from the store of its lease
     "refused",  # that store refused its connections
     "store-lost",  # that store did not work
@@ -34,6 +35,7 @@ Cause = Literal[
     "lost-quorum",  # too many of its followers were down or out of reach
     "abandoned",  # its followers gave up on it, although no fault kept them apart
     "deposed",  # it met a higher epoch
+    "disrupted",  # that epoch came from a server that had been removed
     "resigned",  # it stepped down for another reason
     "disconnected",  # the others' connections to it were closed or refused
     "unresolved",  # they could not resolve a name
@@ -65,6 +67,7 @@ CAUSES: dict[Cause, CauseWords] = {
     ),
     "paused": CauseWords("paused", "{old} {hit} paused", "{old} stalled{stall}"),
     "transferred": CauseWords("asked to step down", "{old} {hit} asked to step down", "{old} handed the lead over"),
+    "removed": CauseWords("removed", "{old} {was} {probably}removed from the members"),
     "cut-off": CauseWords("cut off", "{old} {hit} cut off from {servers}"),
     "refused": CauseWords("refused", "{old} {was} refused by {servers}"),
     "store-lost": CauseWords("store unavailable", "the store {was} unavailable", "{old} lost contact with its store"),
@@ -78,6 +81,10 @@ CAUSES: dict[Cause, CauseWords] = {
         "deposed by a higher {epoch}",
         "{old} {was} {probably}deposed by {servers}'s higher {epoch}",
         "{old} stepped down for a higher {epoch}",
+    ),
+    "disrupted": CauseWords(
+        "deposed by a removed server",
+        "{old} {was} {probably}deposed by the higher {epoch} of {servers}, a removed server",
     ),
     "resigned": CauseWords("stepped down by itself", "{old} {stepped} down by itself", "{old} stepped down"),
     "disconnected": CauseWords("disconnected", in_logs="connections to {old} were closed or refused"),

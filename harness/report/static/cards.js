@@ -6,6 +6,7 @@ import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
 import { doingOf, isCandidate } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
+import { describeMember } from './roster.js';
 import { LOOKING, PHASES, STARTING, epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const EVIDENCE_MAX = 260;
@@ -53,6 +54,8 @@ const blockedCard = (lane, blocked) => {
         ],
   );
 };
+const memberCard = (lane, member) =>
+  card(`${lane.host.name}: ${describeMember(member)}`, [...spanRows(member.a, member.b), ['change', member.why]]);
 const actingCard = (r) => {
   const acts = String(run.lease.acts[run.leaderships.indexOf(r)]);
   return card(`${run.hosts[r.h].name} acts${epochOf(r.e, ' with ')}`, [...spanRows(r.a, r.b), ['acts', acts]]);
@@ -134,6 +137,7 @@ const cardOf = (hit, whole) => {
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
+  if (hit.member) return memberCard(hit.lane, hit.member);
   if (hit.phase)
     return card(`Phase of the run: ${hit.phase.name}`, [
       ['from', timestamp(hit.phase.t)],

@@ -2,6 +2,7 @@
 
    It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
 import { doingOf, isCandidate, isOnlyStore } from './lease.js';
+import { describeMember, isOutside, memberAt } from './roster.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
 import { epochOf, hostOf, run, stateOf } from './run.js';
 
@@ -45,7 +46,8 @@ const describeRole = ({ role, established, epoch, leader }) => {
 /* What a lane's server is at `t`, as text; the first says what it does. */
 export const describeState = (lane, t, cluster) => {
   const state = stateOf(lane, t);
-  const faults = [];
+  const member = memberAt(lane, t);
+  const faults = member && member.status !== 'voter' ? [describeMember(member)] : [];
   for (const [kind, text] of [
     ['paused', 'paused'],
     ['clock', 'clock skewed'],
@@ -57,7 +59,7 @@ export const describeState = (lane, t, cluster) => {
   }
   // What a probe sees may act while the candidate's process is down.
   if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
-  if (isDown(lane, t, cluster)) return ['down', ...faults];
+  if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
   if (isOnlyStore(lane)) return [state.established ? 'store, serving' : 'store, starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;

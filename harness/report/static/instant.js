@@ -7,6 +7,7 @@ import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
 import { describeLeader, whyUnknown } from './incident.js';
 import { describeActing, isStore } from './lease.js';
+import { isOutside } from './roster.js';
 import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
 
@@ -124,10 +125,11 @@ const describeLease = (t, cluster) => {
   const isUnavailable = cluster.known && !cluster.majority && run.lanes.some(isStore);
   return describeActing(t) + (isUnavailable ? ' The store is unavailable.' : '');
 };
-const describeMajority = (cluster) => {
+const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
   if (!cluster.majority) return `No majority is up and connected, so no ${run.words.leader} is required.`;
-  if (cluster.majority.length === run.lanes.length) return 'All servers are up, and no link is cut.';
+  const isWhole = run.lanes.every((lane) => isInMajority(lane, cluster) || isOutside(lane, t));
+  if (isWhole) return `All ${run.roster ? 'members are up and connected' : 'servers are up, and no link is cut'}.`;
   return `A majority is up and connected: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
@@ -151,7 +153,7 @@ export const drawInstant = (t) => {
   for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
-  const status = run.lease ? describeLease(t, cluster) : describeMajority(cluster) + describeOldLeader(t, cluster);
+  const status = run.lease ? describeLease(t, cluster) : describeMajority(t, cluster) + describeOldLeader(t, cluster);
   byId('instant-status').textContent = run.incident ? describeLeader(t) : status;
   if (!run.incident) drawGraph(t, cluster); // logs do not show the links
   drawTable(t, cluster);

@@ -1,11 +1,12 @@
 /* The pointer on the timeline: what is under it, pan, zoom, a window that is dragged out. */
 import { arrowAt } from './arrows.js';
-import { AXIS, PHASE, canvas, size } from './canvas.js';
+import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
 import { faultAt } from './faults.js';
 import { drawInstant, setInstant } from './instant.js';
 import { noteAt } from './notes.js';
+import { memberAt } from './roster.js';
 import { run } from './run.js';
 import { storyLineAt } from './story.js';
 import { isOnLeaders, isOnUpperLeader, spanRowAt } from './timeline.js';
@@ -22,9 +23,11 @@ const inLane = (lane, y, t) => {
   const blocked = y >= lane.blockedTop ? lane.blocked.filter((d) => d.a <= t && t <= d.b) : [];
   if (blocked.length) return { blocked, lane };
   const k = lastAtMost(lane.t, t);
+  const member = memberAt(lane, t);
+  if (member && (k < 0 || y > lane.y + BAR)) return { member, lane };
   return k < 0 ? null : { lane, k };
 };
-/* The hit at a point: one of violation, limit, line, message, blocked, phase, gap, leadership, fault, lane and k. */
+/* The hit at a point: one of violation, limit, line, message, blocked, member, phase, gap, leadership, fault, lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);

@@ -74,7 +74,7 @@ const drawGutter = () => {
   drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
     const { name, role, system } = lane.host;
-    const remark = isStore(lane) ? 'store' : role === 'participant' ? system : role;
+    const remark = isStore(lane) ? 'store' : ['participant', 'spare'].includes(role) ? system : role;
     drawName(name, lane.y + (remark ? 6 : BAR / 2), colors.ink, 13, true);
     if (remark) drawName(remark, lane.y + 20, colors.dim, 10);
     if (!selection.chosen || selection.chosen.lane !== lane) continue;

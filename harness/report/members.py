@@ -1,0 +1,94 @@
+"""Changes of membership in the report: as rows of a table, as data for the timeline, and as parts of sentences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from onethrone.checker.plural import plural
+from onethrone.harness.common.roster import UNDECIDED, RecordedChange, Roster
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.changes.table import ROWS_MAX, most_important
+from onethrone.harness.report.formatting import US, duration, sentence, truncate, visible
+from onethrone.nemesis.formatting import join_names
+
+ERROR_MAX = 300
+"""Maximum length of a system's answer."""
+
+
+class MemberRow(NamedTuple):
+    """One step of a change.  All of its text is safe to print."""
+
+    since: int
+    until: int | None
+    op: int
+    fault: str
+    change: str
+    outcome: str
+    voters: str
+    """After it; empty unless it has happened."""
+
+
+class MemberTable(NamedTuple):
+    """The changes of a run."""
+
+    lead: str
+    rows: list[MemberRow]
+
+
+def member_table(timeline: Timeline) -> MemberTable | None:
+    """None for a run without changes."""
+    roster = timeline.roster
+    if not (changes := list(roster.changes.values())):
+        return None
+    shown = most_important(changes, lambda change: change.voters is None, ROWS_MAX)
+    first, last = (join_names(roster.voters_at(time)) for time in (changes[0].requested - 1, timeline.now))
+    done = sum(change.voters is not None for change in changes)
+    lead = f"{done} of {plural(len(changes), 'change')} took effect. The voters were {first} at the start"
+    lead += ", and are undecided at the end." if roster.is_undecided else f", and {last} at the end."
+    return MemberTable(visible(lead), [_row(change, roster) for change in shown])
+
+
+def _row(change: RecordedChange, roster: Roster) -> MemberRow:
+    answer = f' The answer was "{truncate(change.error, ERROR_MAX)}".' if change.error else ""
+    return MemberRow(
+        change.requested,
+        change.decided,
+        change.op,
+        visible(change.step.fault),
+        sentence(change.noun, ()).removesuffix("."),
+        visible(f"{describe_outcome(change, roster)}.{answer}"),
+        visible(" ".join(change.voters or ())),
+    )
+
+
+def describe_outcome(change: RecordedChange, roster: Roster) -> str:
+    """Such as "Decided after 210 ms", or "Undecided: n2 and n3 have not listed it"."""
+    if change.decided is None:
+        awaited = roster.awaited(change)
+        verb = "has" if len(awaited) == 1 else "have"
+        return f"Undecided: {join_names(awaited)} {verb} not listed it" if awaited else "Undecided"
+    outcome = "Decided" if change.voters is not None else "Refused" if change.outcome == "fail" else "Superseded"
+    return f"{outcome} after {duration(change.decided - change.requested)}"
+
+
+def change_name(change: RecordedChange) -> str:
+    """Such as "the removal of n1 (f2)"."""
+    return change.noun + (f" ({change.step.fault})" if change.step.fault else "")
+
+
+def roster_data(timeline: Timeline, hosts: Iterable[str]) -> dict[str, Any]:
+    """For each lane, its statuses from `a` to `b`, in microseconds.  Empty if the members are the same all the time."""
+    if not timeline.has_roster:
+        return {}
+    return {
+        "roster": [
+            [
+                {"a": since // US, "b": until // US, "status": entry.status}
+                | {"isUndecided": entry.status in UNDECIDED.values()}
+                | {"why": visible(change_name(entry.change)) if entry.change else ""}
+                for since, until, entry in timeline.roster.spans(host, timeline.now)
+            ]
+            for host in hosts
+        ]
+    }

@@ -1,0 +1,32 @@
+/* Who is a member when (report/members.py): a strip below each server's bar, in a run whose members can change. */
+import { ctx, drawLabel, size } from './canvas.js';
+import { colors } from './colors.js';
+import { used } from './legend.js';
+import { run } from './run.js';
+import { xOf } from './view.js';
+
+const STRIP = 13;
+/* How strongly a strip is filled.  A host that is no member has only its label. */
+const ALPHAS = { voter: 0.22, learner: 0.08 };
+
+export const rosterHeight = () => (run.roster ? STRIP + 1 : 0);
+/* A lane's status at `t`; undefined in a run without a roster. */
+export const memberAt = (lane, t) => run.roster?.[lane.index].findLast(({ a }) => a <= t);
+export const isOutside = (lane, t) => ['spare', 'removed'].includes(memberAt(lane, t)?.status);
+export const describeMember = ({ status, isUndecided }) => (isUndecided ? `${status} (undecided)` : status);
+
+export const drawRoster = (lane, y) => {
+  for (const member of run.roster?.[lane.index] ?? []) {
+    const { status, isUndecided } = member;
+    if (xOf(member.b) < size.gutter || xOf(member.a) > size.width) continue;
+    const x = Math.max(xOf(member.a), size.gutter);
+    const width = Math.max(Math.min(xOf(member.b), size.width) - x - 1, isUndecided ? 2 : 0);
+    ctx.fillStyle = isUndecided ? colors.limit : colors.good;
+    ctx.globalAlpha = isUndecided ? 1 : (ALPHAS[status] ?? 0);
+    ctx.fillRect(x, y, width, STRIP);
+    ctx.globalAlpha = 1;
+    used.add(isUndecided ? 'undecided' : status);
+    const color = isUndecided ? colors.sheet : status in ALPHAS ? colors.ink : colors.dim;
+    drawLabel([describeMember(member), status], x + 5, y + STRIP / 2 + 0.5, width - 8, color);
+  }
+};
