@@ -178,7 +178,7 @@ def kind_hint(word: str) -> str:
     harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
-    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does, such as new members)"
+    return " (`onethrone list faults` has all kinds, and docs/limits.md what none does)"
 
 
 def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:

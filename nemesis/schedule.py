@@ -49,6 +49,7 @@ from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.data import COPY_AT
 from onethrone.nemesis.kinds.interface import ENDLESS_S
+from onethrone.nemesis.kinds.members import spares_needed
 from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
@@ -180,6 +181,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def conditional(self) -> bool:
         """Whether anything in it waits for the cluster."""
         return bool(self.until) or any(fault.after or fault.until for fault in self.faults)
+
+    @property
+    def spares(self) -> int:
+        """The number of spare hosts that its faults need.  `servers` counts only the members at the start."""
+        return spares_needed(self.faults, self.servers)
 
     @property
     def expected_s(self) -> float:

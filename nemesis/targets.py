@@ -67,6 +67,8 @@ class ClusterView(msgspec.Struct, frozen=True):
     acted: tuple[str, ...] = ()
     waiting: tuple[str, ...] = ()
     aimed: Mapping[str, tuple[str, ...]] = {}
+    spares: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
 
     @property
     def holder(self) -> str | None:
@@ -86,6 +88,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 
 REPORTER = "reporter"
+SPARE, REMOVED = "spare", "removed"
 ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
@@ -128,7 +131,7 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
         return Targets((), f"{target} (every server is permanently broken, or may never be hit)")
     choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
     hosts, fallback = choose(view, candidates, rng)
-    order = {server: index for index, server in enumerate(view.servers)}
+    order = {server: index for index, server in enumerate((*view.servers, *candidates))}
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
 
@@ -208,6 +211,8 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
     if target and target not in TARGETS:
         hosts = {host for term in target_lists.parse(target) for host in _possible(term.name, view)}
         return [server for server in view.servers if server in hosts]
+    if target in (SPARE, REMOVED):
+        return list(view.spares if target == SPARE else view.removed)
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
@@ -311,6 +316,16 @@ def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -
     return [server for server in candidates if server == view.reporter], ""
 
 
+def spare(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The next spare host that was never a member."""
+    return candidates[:1], ""
+
+
+def removed(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The server that was removed last."""
+    return candidates[:1], ""
+
+
 def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server."""
     return list(candidates), ""
@@ -394,6 +409,8 @@ TARGETS: dict[str, Chooser] = {
     "candidates": all_candidates,
     STORE: store,
     STORE_LEADER: store_leader,
+    SPARE: spare,
+    REMOVED: removed,
 }
 
 

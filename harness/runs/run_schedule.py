@@ -32,7 +32,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -161,9 +161,17 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
+        own[MEMBERS.name] = "" if server.membership and not candidates else _why_fixed_members(system)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
+
+
+def _why_fixed_members(system: System) -> str:
+    profile = system.profile()
+    if profile.candidates:
+        return "the members never change in a run with a lease"
+    return f"{profile.name} does not say how its members change (docs/membership.md)"
 
 
 def unused_backends(system: System, host: str) -> dict[str, str]:

@@ -128,5 +128,6 @@ DATA_COPY = Backend("data-copy", needs_data_dir=True, at_start=True)
 
 STEP_DOWN = Backend("step-down")
 RELEASES = Backend("releases")
+MEMBERS = Backend("members")
 FREEZE = Backend("freeze")
 POWER = Backend("power")

@@ -263,6 +263,9 @@ class Kind:
     moves: ClassVar[bool] = False
     """Whether its hosts get other addresses.  That takes all hosts, so none can start it alone at a trigger."""
 
+    changes_members: ClassVar[bool] = False
+    """Whether it is a procedure that adds or removes a member (`nemesis.kinds.members`)."""
+
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
 

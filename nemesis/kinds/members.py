@@ -1,0 +1,194 @@
+"""Members that join and leave.
+
+The model.  A fault of these kinds is what an operator does: its start is a whole procedure, which the controller runs
+through the system's own interface (`harness.runs.member_changes`).  The rules:
+
+1.  A change is never undone.  So a fault needs no length, and leaves no server broken.
+2.  It has no effect, unless its server is stopped before it is removed (`removed = "returns"`).  That server is down
+    until the fault ends, and then starts with its old data.
+3.  Procedures run one at a time.  A fault that is due meanwhile waits for its turn, and chooses its server then.
+4.  A replacement has two hosts: the one that leaves (`@f1.1`), and the one that joins (`@f1.2`).
+
+Example: a spare host replaces the leader, which is left running.
+
+    Fault("f1", "replace-member", 5.0, None, "leader", params={"removed": "running"})
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, ClassVar
+
+from onethrone.nemesis import target_lists
+from onethrone.nemesis.kinds.backends import MEMBERS
+from onethrone.nemesis.kinds.interface import (
+    Effects,
+    Fault,
+    FaultError,
+    FaultTemplate,
+    Kind,
+    Param,
+    Params,
+    Request,
+)
+from onethrone.nemesis.targets import REMOVED, SPARE, ClusterView
+
+PROCEDURE = "procedure"
+"""The `by` of their requests, which no injector gets."""
+STOPPED, RUNNING, RETURNS = "stopped", "running", "returns"
+SAME = "same"
+
+_JOIN = Param(
+    "a learner is promoted as soon as the system allows; by default as the system documents it",
+    choices=("voter", "learner"),
+    optional=True,
+)
+_REMOVED = Param(
+    "the server is stopped once it is removed (the default), is left running, or is stopped first and returns at "
+    "the end with its old data",
+    choices=(STOPPED, RUNNING, RETURNS),
+    optional=True,
+)
+
+
+class MemberKind(Kind):
+    """A kind that changes the members."""
+
+    adds: ClassVar[bool] = False
+    removes: ClassVar[bool] = False
+
+    backends = (MEMBERS,)
+    changes_members = True
+    effect = "-"
+    request = {"do": "reconfigure", "by": PROCEDURE}
+    not_attached = "the cluster is somebody else's, so its members are never changed"
+
+    def leaving(self, hosts: Sequence[str]) -> str:
+        """Which of a resolved fault's hosts leaves; empty if none does."""
+        return hosts[0] if hosts and self.removes else ""
+
+    def joining(self, hosts: Sequence[str]) -> str:
+        """Which of a resolved fault's hosts joins; empty if none does."""
+        return hosts[-1] if hosts and self.adds else ""
+
+    def takes_spare(self, fault: Fault) -> bool:
+        """Whether the fault uses up the next spare host."""
+        return False
+
+    def check_params(self, fault: Fault) -> None:
+        terms = target_lists.parse(fault.targets)
+        if len(terms) > 1 or not target_lists.one_each(terms):
+            raise FaultError("targets", f"{self.name} changes one server, and {fault.targets!r} means several")
+        if self.removes and terms and terms[0].name in (SPARE, REMOVED):
+            raise FaultError("targets", f"a {terms[0].name} server is not a member; try leader or follower")
+        if fault.params.get("removed") == RETURNS and fault.for_s is None:
+            raise FaultError("for_s", f'removed = "{RETURNS}" needs a length: the server returns at the end')
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        return hosts[:1], {}
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"down": list(hosts[:1])}] if params.get("removed") == RETURNS else []
+
+    def requests(
+        self,
+        fault: Fault,
+        hosts: Sequence[str],
+        grudge: Mapping[str, Sequence[str]],
+        addresses: Mapping[str, Sequence[str]],
+    ) -> dict[str, Request]:
+        who = {"leaves": self.leaving(hosts), "joins": self.joining(hosts)}
+        return {host: {**self.request, "fault": fault.id, **who, **fault.params} for host in hosts[:1]}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        leaves, joins, fate = self.leaving(hosts), self.joining(hosts), value.get("removed")
+        if not begins:
+            return f"{leaves} returns with its old data" if fate == RETURNS else f"the {self.noun} is over"
+        if not leaves:
+            return f"{joins} is added"
+        change = f"replaced by {'an empty server on its host' if joins == leaves else joins}" if joins else "removed"
+        return f"{leaves} is {'stopped and ' * (fate == RETURNS)}{change}{', and left running' * (fate == RUNNING)}"
+
+
+class AddMember(MemberKind):
+    name = "add-member"
+    noun = "addition of a member"
+    synonyms = ("join", "add-node", "add-server", "scale-up")
+    doc = "A server with empty data joins the cluster, on a spare host or on that of a removed server."
+    adds = True
+    params = {"join": _JOIN}
+    usual_targets = SPARE
+    others = (FaultTemplate(name, SPARE),)
+
+    def takes_spare(self, fault: Fault) -> bool:
+        return fault.targets == SPARE
+
+    def check_params(self, fault: Fault) -> None:
+        super().check_params(fault)
+        for name in (term.name for term in target_lists.parse(fault.targets)):
+            if not (name in (SPARE, REMOVED) or target_lists.host_of(name) or target_lists.reference_of(name)):
+                raise FaultError("targets", f"{name} is a member already; use {SPARE}, {REMOVED}, a host or @ID")
+
+
+class RemoveMember(MemberKind):
+    name = "remove-member"
+    noun = "removal of a member"
+    synonyms = ("leave", "remove-node", "remove-server", "scale-down", "decommission")
+    doc = "The server is removed from the cluster. It is then stopped, is left running, or comes back later."
+    removes = True
+    params = {"removed": _REMOVED}
+    usual_targets = "follower"
+    others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
+
+
+class ReplaceMember(MemberKind):
+    name = "replace-member"
+    noun = "replacement of a member"
+    synonyms = ("replace", "replace-node", "replace-server")
+    doc = "The server is removed, and one with empty data joins, in the order that the system documents."
+    adds = removes = True
+    params = {
+        "join": _JOIN,
+        "removed": _REMOVED,
+        "onto": Param("the host of the new server; by default a spare one", choices=(SPARE, SAME), optional=True),
+    }
+    usual_targets = "follower"
+    others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
+
+    def takes_spare(self, fault: Fault) -> bool:
+        return fault.params.get("onto") != SAME
+
+    def check_params(self, fault: Fault) -> None:
+        super().check_params(fault)
+        if fault.params.get("onto") == SAME and fault.params.get("removed", STOPPED) != STOPPED:
+            raise FaultError("params.removed", f'with onto = "{SAME}", the new server takes the place of the old one')
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        if params.get("onto") == SAME or not hosts:
+            return hosts[:1], {}
+        spares = [host for host in view.spares if host not in view.protected]
+        return (hosts[0], spares[0]) if spares else (), {}
+
+
+def spares_needed(faults: Iterable[Fault], servers: int) -> int:
+    """The number of spare hosts that these faults need beside so many members.  They are called n4, n5 and so on.
+
+    >>> add, add_n6 = Fault("f1", "add-member", 1.0, None, "spare"), Fault("f2", "add-member", 2.0, None, "n6")
+    >>> spares_needed([add, add], 3), spares_needed([add, add_n6], 3)
+    (2, 3)
+    """
+    kinds = {kind.name: kind() for kind in MemberKind.__subclasses__()}
+    used, has_removed = set(range(1, servers + 1)), False
+    for fault in (fault for fault in faults if fault.kind in kinds):
+        kind, host = kinds[fault.kind], target_lists.host_of(fault.targets)
+        if host == fault.targets and not kind.removes:
+            used.add(int(host[1:]))
+        elif kind.takes_spare(fault) or (host and not kind.removes and not has_removed):
+            used.add(min(set(range(1, len(used) + 2)) - used))
+        has_removed |= kind.removes
+    return max(used, default=servers) - servers
