@@ -30,6 +30,10 @@ simulated world, and both write the same history.  The rules:
 A fault may have one more step between the two, a `change` (`Kind.change`).  It is tried once, and the stop waits for
 its answers.
 
+The start of a fault that changes the members is a whole procedure (`nemesis.kinds.members`).  One that is due while
+another runs waits for its turn (`AwaitTurn`), and is resolved only then.  Without a length, it stops as soon as its
+procedure is over.
+
 A server that two faults hold is released when the last of them is over; the hosts ensure that.
 
 A fault with `when` waits for an event.  When it is due, the hosts of the servers that it names are *armed* (`Arm`).
@@ -170,7 +174,14 @@ class ChangeAfter(NamedTuple):
     after_s: float
 
 
-Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter | ChangeAfter]
+class AwaitTurn(NamedTuple):
+    """Call `on_turn` once the fault no longer `is_waiting`.  `event` is as in `_ActiveFault`."""
+
+    fault: Fault
+    event: tuple[str, int] | None = None
+
+
+Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn]
 
 
 class _ActiveFault:
@@ -210,6 +221,8 @@ class NemesisScheduler:
         self._aimed: dict[str, tuple[str, ...]] = {}
         """By fault that has started: its targets, for the faults that refer to it."""
         self._armed: dict[str, Arm] = {}
+        self._turns: list[str] = []
+        """The faults that change the members, and whose procedures are not over.  The first has its turn."""
         self._stop_due: set[str] = set()
         """The faults whose stop was due; one that is still armed then must not begin to last."""
         self._undo_failures: dict[str, list[UndoFailure]] = {}
@@ -230,6 +243,15 @@ class NemesisScheduler:
     def active(self) -> bool:
         """Whether a fault may be in force."""
         return bool(self._active or self._armed)
+
+    @property
+    def changes_members(self) -> bool:
+        """Whether a procedure runs, or waits for its turn."""
+        return bool(self._turns)
+
+    def is_waiting(self, fault_id: str) -> bool:
+        """Whether this fault has to wait for another one's procedure."""
+        return fault_id in self._turns[1:]
 
     def is_active(self, fault_id: str) -> bool:
         """Whether this fault has begun, and its hosts may still be asked to stop it."""
@@ -275,6 +297,10 @@ class NemesisScheduler:
         """The commands to start a fault that no schedule has, and that its caller has resolved."""
         return self._begin(resolved, view)
 
+    def on_turn(self, turn: AwaitTurn, view: ClusterView) -> Commands:
+        """The commands for the end of an `AwaitTurn`."""
+        return self._start(turn.fault, self._with_protected(view), turn.event)
+
     def on_waited(self, entry: TimelineEntry, outcome: str) -> None:
         """Takes note of how a wait ended: "converged" or "bound".  The ops of a held fault's stop say so."""
         if entry.holds and entry.fault is not None and entry.fault.id in self._active:
@@ -303,10 +329,7 @@ class NemesisScheduler:
         commands = [_arm_op("ok", arm, server=first) if fired else _arm_op("info", arm, _grouped_errors(answers))]
         parts = [resolved for host in began if (resolved := arm.hosts[host]) is not None]
         if not parts:
-            resolved = resolve(
-                arm.fault, msgspec.structs.replace(self._with_protected(view), reporter=first), self._schedule.seed
-            )
-            return commands + self._begin(resolved, view, (first, began[first].due))
+            return commands + self._start(arm.fault, self._with_protected(view), (first, began[first].due))
         return commands + self._on_self_start(_merge(parts), began, first)
 
     def on_timer(self, fault_id: str) -> Commands:
@@ -363,7 +386,7 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
-        self_started &= not KINDS[fault.kind].moves
+        self_started &= not (KINDS[fault.kind].moves or KINDS[fault.kind].changes_members)
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -386,8 +409,17 @@ class NemesisScheduler:
         error = f"{join_names(list(answers))} reported it at once, and each cut its own links"
         return [invoke, self._start_op("info", active, error), *self._undo(active)]
 
-    def _start(self, fault: Fault, view: ClusterView) -> Commands:
-        return self._begin(resolve(fault, view, self._schedule.seed), view)
+    def _start(self, fault: Fault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
+        if KINDS[fault.kind].changes_members and fault.id not in self._turns:
+            self._turns.append(fault.id)
+        if self.is_waiting(fault.id):
+            return [AwaitTurn(fault, event)]
+        seen = view if event is None else msgspec.structs.replace(view, reporter=event[0])
+        return self._begin(resolve(fault, seen, self._schedule.seed), view, event)
+
+    def _end_turn(self, fault: Fault) -> None:
+        if fault.id in self._turns:
+            self._turns.remove(fault.id)
 
     def _begin(self, resolved: ResolvedFault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
         refused = self._admit(resolved, view)
@@ -395,6 +427,7 @@ class NemesisScheduler:
         invoke = self._start_op("invoke", active)
         if refused or not resolved.hosts:
             del self._active[resolved.fault.id]
+            self._end_turn(resolved.fault)
             self._broken.pop(resolved.fault.id, None)
             return [invoke, self._start_op("fail", active, refused or f"nobody to hit: {resolved.reason}")]
         return [invoke, Dispatch(resolved, START)]
@@ -402,7 +435,9 @@ class NemesisScheduler:
     def _activate(self, resolved: ResolvedFault, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
         self._aimed[fault.id] = resolved.targets
-        if fault.for_s is None and (resolved.effects or not resolved.kind.hides_server):
+        if fault.for_s is None and resolved.kind.changes_members:
+            self._stop_due.add(fault.id)
+        elif fault.for_s is None and (resolved.effects or not resolved.kind.hides_server):
             self._broken[fault.id] = resolved.targets or resolved.hosts
         active = self._active[fault.id] = _ActiveFault(resolved, event)
         active.stop_due = fault.id in self._stop_due
@@ -420,6 +455,7 @@ class NemesisScheduler:
     def _on_start_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         answers = {**active.self_started, **answers}
         resolved = active.resolved
+        self._end_turn(resolved.fault)
         if all(answer.ok for answer in answers.values()):
             began = sorted((answer.began, number, host) for number, (host, answer) in enumerate(answers.items()))
             details: dict[str, Any] = {

@@ -11,6 +11,8 @@ A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_aw
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
 the schedule.  A server that misses its deadline is not waited for again, and faults that would exceed the limit with it
 are refused.  The schedule ends at once when a fault cannot be undone.
+
+A recovery phase begins only when no change of members is under way.  Each of those has a deadline of its own.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ import networkx  # noqa: F401 - imported on first use, it delayed a partition by
 
 from onethrone.checker.convergence_watch import BOUND
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.promises.convergence import RECOVERY_PHASES
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
@@ -42,6 +45,7 @@ from onethrone.nemesis.scheduler import (
     ARM,
     CHANGE,
     Arm,
+    AwaitTurn,
     ChangeAfter,
     Commands,
     Dispatch,
@@ -70,7 +74,7 @@ SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
 """Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
-Step = Dispatch | Arm | Retry | StopAfter | ChangeAfter
+Step = Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn
 
 
 class _SharedWatch:
@@ -132,7 +136,7 @@ class NemesisDriver:
         self._objection = objection
         self._send_all = send_all
         self._arm = arm
-        self._timed = sum(bool(fault.when or KINDS[fault.kind].change(fault, (), {})) for fault in schedule.faults)
+        self._timed = sum(map(_keeps_thread, schedule.faults))
         self._finished = threading.Event()
         self._disarm = threading.Event()
         """Set while hosts must not begin faults by themselves."""
@@ -155,9 +159,14 @@ class NemesisDriver:
         self.not_undone: list[UndoFailure] = []
         """The faults that hosts did not confirm to be over, after every try."""
 
+    @property
+    def finished(self) -> threading.Event:
+        """Set when the schedule is over, however it ends."""
+        return self._finished
+
     def run(self) -> None:
         """Walk through the timeline, then undo what is left."""
-        # A fault with an event or a change has a thread while it waits for them; no more are made than wait at once.
+        # No more threads are made than wait at once.
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._timed, thread_name_prefix="nemesis") as pool:
             try:
                 self._walk(pool, self.cursor)
@@ -195,7 +204,18 @@ class NemesisDriver:
             lost_s += self._await_settled(self._settle_s)
         if not self._ends_within(due + lost_s - time.monotonic()) and entry.step == START:
             lost_s += self._await_leader(entry) + self._await_servers()
+        if entry.phase in RECOVERY_PHASES:
+            lost_s += self._await_procedures()
         return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
+
+    def _await_procedures(self) -> float:
+        """Waits until no change of members is under way; returns how long that took, in seconds."""
+        if not self._scheduler.changes_members:
+            return 0.0
+        started = time.monotonic()
+        while self._scheduler.changes_members and not self.errors and not self._ends_within(POLL_S):
+            pass
+        return time.monotonic() - started
 
     def _hold_while_late(self) -> float:
         """Leaves the faults as they are after a missed fast bound; returns how long that took, in seconds."""
@@ -336,7 +356,7 @@ class NemesisDriver:
 
     def _run_step(self, step: Step) -> None:
         """In a thread: the step, and the ones that follow from the answers to it."""
-        fault = step.fault if isinstance(step, Arm) else step.resolved.fault
+        fault = step.fault if isinstance(step, Arm | AwaitTurn) else step.resolved.fault
         steps, began = [step], time.monotonic()
         with self._catching(f"{fault.id} {fault.kind}"):
             while steps:
@@ -347,6 +367,8 @@ class NemesisDriver:
                 elif isinstance(step, Arm):
                     steps += self._decide(self._await_trigger(step))
                     began = time.monotonic()
+                elif isinstance(step, AwaitTurn):
+                    steps += self._decide(self._await_turn(step))
                 elif isinstance(step, ChangeAfter):
                     self._finished.wait(step.after_s)
                     steps[:0] = self._decide(lambda: self._scheduler.on_change_due(fault.id))
@@ -357,6 +379,13 @@ class NemesisDriver:
                         self._finished.wait(began + step.for_s - time.monotonic())
                         self._hold_while_late()
                     steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
+
+    def _await_turn(self, turn: AwaitTurn) -> Callable[[], Commands]:
+        """Waits for the procedures before this one, and returns how to ask the scheduler to begin it."""
+        self._progress.log(f"{turn.fault.id} {turn.fault.kind} waits for the change of members before it")
+        while self._scheduler.is_waiting(turn.fault.id) and not self._finished.wait(POLL_S):
+            pass
+        return lambda: [] if self._finished.is_set() else self._scheduler.on_turn(turn, self._view())
 
     def _await_trigger(self, arm: Arm) -> Callable[[], Commands]:
         """Waits for the event, and returns how to ask the scheduler what to do about the answers."""
@@ -424,6 +453,12 @@ class NemesisDriver:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
+def _keeps_thread(fault: Fault) -> bool:
+    """Whether the fault has a thread while it waits for an event, for its change, or for a procedure."""
+    kind = KINDS[fault.kind]
+    return bool(fault.when or kind.change(fault, (), {}) or kind.changes_members)
+
+
 def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     """The op as a line of progress; "" if it needs none."""
     resolved, step = op.resolved, op.value.get("step")
@@ -434,6 +469,8 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
         return ""
     if step == CHANGE:
         return f"{short}: {op.error or resolved.kind.describe_change(list(resolved.hosts))}"
+    if step == STOP and op.type == "ok" and resolved.kind.changes_members and not resolved.effects:
+        return ""
     if step == STOP:
         measured = describe_measurements(op.f, op.value["evidence"])
         return (
