@@ -20,12 +20,15 @@ Example: a system whose tool lists and changes members.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal
 
 from onethrone.checker.schema import ChangeAction, Members
-from onethrone.harness.workloads.interface import Connect
+from onethrone.harness import HarnessError
+from onethrone.harness.workloads.connections import describe_error
+from onethrone.harness.workloads.interface import Connect, OperationFailed, OutcomeUnknown
 
 
 @dataclass(frozen=True)
@@ -49,6 +52,15 @@ class ServerAccess:
 
 REFUSED = 3
 """The exit status by which a command says that it has certainly changed nothing."""
+
+
+@contextlib.contextmanager
+def before_sending() -> Iterator[None]:
+    """Wrap what precedes the request for a step, such as connecting.  If that fails, the step is `OperationFailed`."""
+    try:
+        yield
+    except (OSError, EOFError, HarnessError, OutcomeUnknown) as error:
+        raise OperationFailed(f"not sent: {describe_error(error)}") from None
 
 
 @dataclass(frozen=True)

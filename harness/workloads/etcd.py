@@ -39,27 +39,10 @@ class EtcdClients:
         return EtcdRegisters(connect(self._port), deadline_s, serializable=self._serializable)
 
 
-class EtcdRegisters(ClientSession):
-    """Implements `RegisterClient`."""
+class EtcdSession(ClientSession):
+    """A connection to the gateway of one server."""
 
-    def __init__(self, connection: SocketLike, deadline_s: float, *, serializable: bool = False) -> None:
-        super().__init__(connection, deadline_s)
-        self._serializable = serializable
-
-    def write(self, value: int) -> None:
-        self._call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
-
-    def read(self, value: int) -> int | None:
-        request = {"key": _base64(_key(value)), "serializable": self._serializable}
-        response = self._call("kv/range", request, self._deadline_s)
-        return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
-
-    def read_all(self, deadline_s: float) -> list[int]:
-        request = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
-        response = self._call("kv/range", request, deadline_s)
-        return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
-
-    def _call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
+    def call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
         """Send one request, and return its response.  Raises `ClientError`."""
         self._check_usable()
         body = json.dumps(request).encode()
@@ -85,6 +68,27 @@ class EtcdRegisters(ClientSession):
         if code in _REFUSED:
             raise OperationFailed(reason, code)
         raise self._fail(reason, code if isinstance(code, int) else None)
+
+
+class EtcdRegisters(EtcdSession):
+    """Implements `RegisterClient`."""
+
+    def __init__(self, connection: SocketLike, deadline_s: float, *, serializable: bool = False) -> None:
+        super().__init__(connection, deadline_s)
+        self._serializable = serializable
+
+    def write(self, value: int) -> None:
+        self.call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
+
+    def read(self, value: int) -> int | None:
+        request = {"key": _base64(_key(value)), "serializable": self._serializable}
+        response = self.call("kv/range", request, self._deadline_s)
+        return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
+
+    def read_all(self, deadline_s: float) -> list[int]:
+        request = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
+        response = self.call("kv/range", request, deadline_s)
+        return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
 
 
 class _Stream(io.RawIOBase):

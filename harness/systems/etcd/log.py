@@ -13,6 +13,7 @@ message                                   meaning
 `X ... with higher term from Y [term: T]` if X leads, this is why it steps down in its next line
 `raft.node: X lost leader Y at term T`    it knows none any more
 `newRaft X [...]`                         X has just started, so it knows none
+`added member`                            the id of the member with a peer URL (`members.MemberIds`)
 ========================================  =============================================================================
 
 What the log does not show:
@@ -31,9 +32,10 @@ by when it appeared.  The Go runtime also writes plain text when the process die
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from onethrone.harness.systems.etcd.members import MemberIds
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import Record
 from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
@@ -69,11 +71,12 @@ class EtcdLog:
 
     path = LOG
 
-    def __init__(self, state: StateReport | None = None) -> None:
-        """`state`: that of a server that is already running."""
+    def __init__(self, state: StateReport | None = None, ids: MemberIds | None = None) -> None:
+        """`state`: that of a server that is already running.  `ids`: for a run in which members may be added."""
+        self._ids = ids
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
-        self._reader = EtcdReader(state)
+        self._reader = EtcdReader(state, ids.identity if ids else str)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         """Implements `LogParser`."""
@@ -85,13 +88,20 @@ class EtcdLog:
             self._at = HostTime(wall_ns=record.time.ns + 500_000, error_ns=500_000)
         elif not _DIED.match(record.line):
             self._at = HostTime()
+        if self._ids and record.message == "added member":
+            for url in record.fields.get("added-peer-peer-urls") or ():
+                self._ids.learn(text_field(record, "added-peer-id"), url)
         yield from self._reader.read(record, self._at)
 
 
 class EtcdReader:
-    """Reads one server's messages, across its restarts.  `state` is that of a server that is already running."""
+    """Reads one server's messages, across its restarts.
 
-    def __init__(self, state: StateReport | None = None) -> None:
+    `state` is that of a server that is already running.  `identity` translates a member's id.
+    """
+
+    def __init__(self, state: StateReport | None = None, identity: Callable[[str], str] = str) -> None:
+        self._identity = identity
         self._last_state = None if state is None else _State(state.role, state.leader, state.epoch)
         self._higher_term: re.Match[str] | None = None
         """The message that has just told it, as a leader, of a higher term."""
@@ -128,8 +138,9 @@ class EtcdReader:
             extra["accepted_epoch"] = state.term
         if state.candidate_term is not None:
             extra["candidate_epoch"] = state.candidate_term
-        deposed_by = (int(higher["term"]), higher["sender"]) if higher else None
-        return StateReport(at, state.role, state.leader, state.term, leads, None, extra, deposed_by=deposed_by)
+        deposed_by = (int(higher["term"]), self._identity(higher["sender"])) if higher else None
+        leader = state.leader and self._identity(state.leader)
+        return StateReport(at, state.role, leader, state.term, leads, None, extra, deposed_by=deposed_by)
 
 
 def is_log_line(line: str) -> bool:

@@ -15,6 +15,7 @@ import hashlib
 import json
 import shlex
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
 from onethrone.checker.vocabulary import RAFT
@@ -23,6 +24,7 @@ from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
 from onethrone.harness.systems.etcd.log_format import EtcdFormat
+from onethrone.harness.systems.etcd.members import EtcdMembers, MemberIds, join_exits
 from onethrone.harness.systems.etcd.settings import EtcdSettings, is_supported
 from onethrone.harness.systems.interface import (
     UNCACHED,
@@ -84,9 +86,12 @@ class Etcd:
 
     def __init__(self, settings: EtcdSettings, ensemble: Ensemble) -> None:
         self._settings = settings
+        self._ensemble = ensemble
         self._nodes = ensemble.nodes
         self._is_store = ensemble.is_store
         self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
+        urls = {host: self._peer_url(node) for host, node in self._nodes.items()}
+        self._ids = MemberIds(urls, {host: self._identity(host) for host in urls}, ensemble.found_names)
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Implements `SupportsAttach`."""
@@ -140,7 +145,7 @@ class Etcd:
         return ServerSpec(
             identity=self._identity(host),
             command=self._command(host),
-            parser=partial(EtcdLog, member.raft.report() if member else None),
+            parser=partial(EtcdLog, member.raft.report() if member else None, self._ids),
             files={CONFIG: self._config(host)} if settings.config else {},
             programs=[self._program()],
             logs=(CONFIG, LOG) if settings.config else (LOG,),
@@ -148,7 +153,8 @@ class Etcd:
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
             step_down=self._step_down(host),
-            status=partial(_status, member.port if member else settings.client_port),
+            membership=EtcdMembers(self._ids, settings.client_port).reconfiguration(),
+            status=partial(self._status, member.port if member else settings.client_port),
         )
 
     @staticmethod
@@ -187,7 +193,8 @@ class Etcd:
         options = {"config-file": f"{directory}/{CONFIG}"} if self._settings.config else self._options(host)
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
         argv = ("etcd", *flags, *shlex.split(self._settings.flags))
-        return Command(argv, directory, f"{directory}/{LOG}", clock_backend="vdso")
+        exits = join_exits() if host in self._ensemble.joined else ()
+        return Command(argv, directory, f"{directory}/{LOG}", exits=exits, clock_backend="vdso")
 
     def _options(self, host: str) -> dict[str, object]:
         node, settings = self._nodes[host], self._settings
@@ -200,7 +207,8 @@ class Etcd:
             "initial-advertise-peer-urls": self._peer_url(node),
             "listen-client-urls": ",".join(dict.fromkeys((local_url, client_url))),
             "advertise-client-urls": client_url.replace(node.peer_address, node.peer_name),
-            "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._nodes.items()),
+            "initial-cluster": ",".join(f"{name}={self._ids.urls[name]}" for name in self._ensemble.members_for(host)),
+            **({"initial-cluster-state": "existing"} if host in self._ensemble.joined else {}),
             "initial-cluster-token": TOKEN,
             "heartbeat-interval": settings.heartbeat_ms,
             "election-timeout": settings.election_ms,
@@ -215,8 +223,8 @@ class Etcd:
     def _peer_url(self, node: Node) -> str:
         return f"http://{node.peer_name}:{self._settings.peer_port}"
 
-
-def _status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
-    """Reads the server's variables, because `/v3/maintenance/status` may name a leader with its predecessor's term."""
-    variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
-    return [] if variables is None else [variables.raft.report()]
+    def _status(self, port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
+        """Reads its variables, because `/v3/maintenance/status` may name a leader with its predecessor's term."""
+        variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
+        reports = [] if variables is None else [variables.raft.report()]
+        return [replace(report, leader=report.leader and self._ids.identity(report.leader)) for report in reports]
