@@ -66,7 +66,8 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     "--faults",
     metavar="A,B",
     help=f"Hit the leader with these kinds of fault, or shapes of partition. Default: {FAULTS}, or with a lease "
-    f"{LEASE_FAULTS}. With --tolerance: kill, and every fault that has a size.",
+    f"{LEASE_FAULTS}. With --tolerance: kill, and every fault that has a size. "
+    "replace-member measures both replace-follower and replace-leader.",
 )
 @click.option(
     "--rounds",
@@ -119,6 +120,7 @@ def failover(
       onethrone failover --hosts lab:3 --system onethrone,zookeeper,etcd
       onethrone failover --hosts lab:3 --system etcd,etcd/election_ms=500
       onethrone failover --system etcd,etcd/election_ms=500 --tolerance 10m
+      onethrone failover --system etcd --faults replace-member
       onethrone failover --hosts lab:3 --baseline results/failover/latest
       onethrone failover --store etcd --candidate ./my-operator
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
@@ -175,6 +177,7 @@ def _with_each_run(plan: FailoverPlan, change: Callable[[Plan], Plan]) -> Failov
 def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
     """The plan that the command line describes.  Raises UsageError."""
     from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem
+    from onethrone.harness.experiments.failover.schedules import fault_names
 
     measured = []
     by_name = {str(ensemble): ensemble for ensemble in system_option.ensembles(system)}
@@ -183,7 +186,7 @@ def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> Failov
         of_runs = f"{number}-{_profile_name(run_plan)}"
         measured.append(MeasuredSystem(name, run_plan.replace(name=of_runs)))
     started = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
-    return FailoverPlan(tuple(measured), tuple(dict.fromkeys(fault.strip() for fault in faults)), rounds, started)
+    return FailoverPlan(tuple(measured), fault_names(faults), rounds, started)
 
 
 def _profile_name(plan: Plan) -> str:

@@ -19,6 +19,7 @@ from onethrone.harness.experiments.failover.metrics import (
     sample,
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
+from onethrone.harness.experiments.failover.schedules import REPLACEMENTS
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
@@ -169,6 +170,8 @@ def _right_edge(failover: Failover) -> float:
 
 def _describe_fault(fault: str) -> str:
     """What the fault does, from the code that does it."""
+    if fault in REPLACEMENTS:
+        return REPLACEMENTS[fault]
     description = SHAPES[fault].__doc__ if fault in SHAPES else KINDS[fault].doc
     return (description or "").partition("\n")[0]
 

@@ -61,6 +61,7 @@ from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
+from onethrone.nemesis.kinds.members import ReplaceMember
 
 QUIET_NS = 1_000_000_000
 """The time before a fault in which writes show how often they come."""
@@ -166,8 +167,7 @@ class _RoundsReader(ABC):
                 round_ = replace(round_, outcome="starved")
             elif is_complete:
                 round_ = self.measure(round_, fault, end_ns)
-            name = fault.shape if fault.kind == "partition" and fault.shape else fault.kind
-            by_fault.setdefault(name, []).append(round_)
+            by_fault.setdefault(_name(fault), []).append(round_)
         return by_fault
 
     def _all_arrived(self) -> bool:
@@ -211,8 +211,9 @@ class _ServerRounds(_RoundsReader):
 
     def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
         start_ns, longest_ns, open_ns = fault.took_effect, 0, 0
+        is_gradual = fault.kind == ReplaceMember.name  # its start is a whole procedure
         for since, until in self._account.outages:
-            began = start_ns if since <= (fault.started or fault.since) else since
+            began = start_ns if since <= (fault.started or fault.since) and not is_gradual else since
             if fault.since < until <= end_ns:
                 longest_ns = max(longest_ns, until - began)
             elif since < end_ns < until:
@@ -273,6 +274,13 @@ class _LeaseRounds(_RoundsReader):
             overlap_ms=1000.0 * max(overlaps_s, default=0),
             change=next((change for change in self._changes if start_ns <= change.until < end_ns), None),
         )
+
+
+def _name(fault: InjectedFault) -> str:
+    """What `--faults` calls it."""
+    if fault.kind == ReplaceMember.name:
+        return "replace-leader" if fault.aimed_at.startswith("leader") else "replace-follower"
+    return fault.shape if fault.kind == "partition" and fault.shape else fault.kind
 
 
 def _longest_ms(times: list[int]) -> float:

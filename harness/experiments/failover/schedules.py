@@ -10,6 +10,9 @@ The faults of a run are shuffled, so none of them always follows the same other 
 With a lease, a fault hits the acting candidate.  It outlasts the lease, and is held until another candidate acts or the
 bound has passed.  The next one waits for two leases, in which the old candidate can stop, and compete again.
 
+Replacements of a member have short runs of their own, since each uses up a spare host.  A round lasts until the change
+is decided.  Your own hosts have no spares, so there the new server takes the host of the old one.
+
 The probes of a search (`tolerance`) have runs of their own, which end early when the search's time is up.  Each waits
 until the cluster has converged and has acknowledged a write, so that it does not inherit the harm of the last one.
 """
@@ -17,8 +20,9 @@ until the cluster has converged and has acknowledged a write, so that it does no
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
+from itertools import chain
 
 import msgspec
 
@@ -26,15 +30,24 @@ from onethrone.checker.schema import CLIENT_TIMEOUT_S, LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.experiments.failover.tolerance import SIZED
+from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run_schedule import over_limits, run_op_value
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
+from onethrone.nemesis.kinds.members import SAME, ReplaceMember
 from onethrone.nemesis.schedule import Schedule
 
 ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
+
+REPLACEMENTS = {
+    "replace-follower": "A server with empty data replaces a follower, by the system's documented procedure.",
+    "replace-leader": "A server with empty data replaces the leader, by the system's documented procedure.",
+}
+"""The two ways in which `replace-member` is measured."""
+REPLACEMENTS_PER_RUN = 4
 
 WARM_UP_S, RECOVERY_S = 2.0, 1.0
 """Seconds before the first round, and of each recovery phase after the last one."""
@@ -64,7 +77,19 @@ def faults() -> Mapping[str, Fault]:
     for name, kind in KINDS.items():
         if kind.effect == "drops" and name != "partition" and all(param.optional for param in kind.params.values()):
             by_name[name] = Fault(id="f", kind=name, at_s=0.0, targets="leader", shape="isolate")
+    for name in REPLACEMENTS:
+        by_name[name] = Fault(id="f", kind=ReplaceMember.name, at_s=0.0, targets=name.removeprefix("replace-"))
     return {name: fault for name, fault in by_name.items() if len(KINDS[fault.kind].parts(fault, 3)) == 1}
+
+
+def fault_names(words: Iterable[str]) -> tuple[str, ...]:
+    """The names of the faults that `--faults` asks for.
+
+    >>> fault_names(["kill", " replace-member", "kill"])
+    ('kill', 'replace-follower', 'replace-leader')
+    """
+    names = (REPLACEMENTS if word == ReplaceMember.name else [word] for word in map(str.strip, words))
+    return tuple(dict.fromkeys(chain.from_iterable(names)))
 
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
@@ -94,6 +119,10 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
     system, servers = system_of(plan), len(host_names(plan))
     if (lease := system.profile().lease) is not None:
         return plan.replace(seed=number), _lease_schedule(_next_rounds(rounds), number, servers, lease)
+    if rounds.keys() <= REPLACEMENTS.keys():
+        names = _next_rounds(rounds)[:REPLACEMENTS_PER_RUN]
+        return plan.replace(seed=number, workload=workload(servers)), _replacement_schedule(plan, names, number)
+    rounds = {name: count for name, count in rounds.items() if name not in REPLACEMENTS}
     bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
     schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().timing.detect_s + 1)
@@ -167,6 +196,24 @@ def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTer
         full_recovery_s=RECOVERY_S,
         until=CONVERGED,
         lease_time_s=lease.duration_s,
+    )
+
+
+def _replacement_schedule(plan: Plan, names: Sequence[str], number: int) -> Schedule:
+    params = {} if host_spec(plan.hosts).provisioned else {"onto": SAME}
+    return Schedule.in_sequence(
+        (
+            msgspec.structs.replace(hit, params=params, after=CONVERGED, until=CONVERGED)
+            for hit in _shuffled(names, number, REST_S, JITTER_S)
+        ),
+        seed=number,
+        servers=len(host_names(plan)),
+        warm_up_s=WARM_UP_S,
+        lead_in_s=REST_S,
+        rest_s=REST_S,
+        majority_recovery_s=RECOVERY_S,
+        full_recovery_s=RECOVERY_S,
+        until=CONVERGED,
     )
 
 
