@@ -1,0 +1,116 @@
+"""Reads the members back from every server, so that the history can show when a change is decided.
+
+The rules:
+
+1.  While a change is undecided, each running server that is or may be a member is polled every PERIOD_S.
+2.  After the first change, a member is also polled until it has listed the decided members since it last started.  The
+    checker dates starts by the hosts' clocks, so it may wait for a server that the controller took to be down.
+3.  A list becomes an op `members` if it differs from that server's last one, or is its first since the latest step's
+    `invoke` or its own start.  An answer that was under way at such a moment is dropped.
+4.  A server that does not answer lists nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.membership import NONE
+from onethrone.checker.schema import Members
+from onethrone.harness.results.monitor import ClusterMonitor
+
+LOG = logging.getLogger(__name__)
+
+PERIOD_S = 0.25
+"""Seconds between an answer and the next request to the same server."""
+JOIN_S = 8.0
+"""Maximum seconds to wait at the end for the requests that are under way."""
+
+
+class _Round(NamedTuple):
+    """A list is current while neither of these counts changes."""
+
+    steps: int
+    stops: int
+
+
+class MemberPolls:
+    """Polls each server from a thread of its own, from the first `on_invoke` until `stop`.
+
+    Args:
+        hosts: All hosts of the run, in order.
+        query: Returns what the server on a host lists, or raises.
+    """
+
+    def __init__(self, hosts: Iterable[str], query: Callable[[str], Members], monitor: ClusterMonitor) -> None:
+        self._hosts = list(hosts)
+        self._query = query
+        self._monitor = monitor
+        self._lock = threading.Lock()
+        self._steps = 0
+        self._last: dict[str, tuple[_Round, Members]] = {}
+        self._stopped = threading.Event()
+        self._threads = [
+            threading.Thread(target=self._watch, args=(host,), name=f"members {host}", daemon=True)
+            for host in self._hosts
+        ]
+
+    def on_invoke(self, record: Callable[[], object]) -> None:
+        """Call `record`, which records the `invoke` of a step, and forget every list."""
+        with self._lock:
+            record()
+            self._steps += 1
+            for thread in self._threads if self._steps == 1 else ():
+                thread.start()
+
+    def lists(self) -> dict[str, Members]:
+        """By host, what its server has listed last, if that was since the latest `invoke` and its own start."""
+        with self._lock:
+            return {host: members for host, (round_, members) in self._last.items() if round_ == self._round(host)}
+
+    def stop(self) -> None:
+        """Stop polling."""
+        self._stopped.set()
+        until = time.monotonic() + JOIN_S
+        for thread in filter(threading.Thread.is_alive, self._threads):
+            thread.join(max(0.0, until - time.monotonic()))
+
+    def _round(self, host: str) -> _Round:
+        return _Round(self._steps, self._monitor.stops[host])
+
+    def _is_due(self, host: str) -> bool:
+        membership = self._monitor.membership
+        if not self._monitor.all_running([host]) or membership.possible_roles(host) == {NONE}:
+            return False
+        return bool(membership.undecided) or self.lists().get(host) != membership.members
+
+    def _watch(self, host: str) -> None:
+        last_problem = ""
+        while not self._stopped.wait(PERIOD_S):
+            try:
+                if self._is_due(host):
+                    self._poll(host)
+            except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
+                if str(error) != last_problem:
+                    last_problem = str(error)
+                    LOG.info("%s: no list of members: %s", host, error or type(error).__name__)
+
+    def _poll(self, host: str) -> None:
+        round_ = self._round(host)
+        members = self._in_order(self._query(host))
+        with self._lock:
+            if round_ == self._round(host) and self._last.get(host) != (round_, members):
+                self._monitor.report(host, "members", msgspec.to_builtins(members), controller_ns=time.monotonic_ns())
+                self._last[host] = round_, members
+
+    def _in_order(self, members: Members) -> Members:
+        """Raises ValueError for a list that the checker would refuse."""
+        listed = [*members.voters, *members.learners]
+        if not members.voters or len(set(listed).intersection(self._hosts)) < len(listed):
+            raise ValueError(f"it lists {listed}, which has no voter, or is not a list of different hosts of this run")
+        return Members(*(tuple(sorted(hosts, key=self._hosts.index)) for hosts in (members.voters, members.learners)))
