@@ -13,6 +13,7 @@ back goes to `harness.runs.intake`.
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import itertools
 import json
@@ -54,8 +55,10 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.harness.systems.services import WithServices, health_check
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
@@ -324,6 +327,22 @@ class Deployment:
     def restart(self, host: str, deadline_s: float) -> None:
         """Start a server that has left, as it was and with its data.  Raises HostError."""
         self._request_all({host: Request(do="start")}, deadline_s)
+
+    @contextlib.contextmanager
+    def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
+        """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
+
+        def run(argv: Sequence[str]) -> str:
+            command = self._release_on[host].with_programs(host, argv)
+            result = self._cluster.remotes[host].run(command, deadline_s=deadline_s, check=False)
+            if result.status != 0:
+                why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
+                error = OperationFailed if result.status == REFUSED else OutcomeUnknown
+                raise error(why or f"the command failed with exit code {result.status}")
+            return result.stdout.decode(errors="replace")
+
+        with self._status_poller.connecting(host) as connect:
+            yield ServerAccess(host, connect, run, deadline_s)
 
     def _stream_logs(self) -> None:
         for host, server in self._servers.items():

@@ -25,7 +25,7 @@ import functools
 import itertools
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -88,14 +88,14 @@ class _Step:
     change: Reconfigure
     before: Members
     is_accepted: bool = False
-    is_in_doubt: bool = False
+    may_have_happened: bool = False
     error: str = "no voter runs"
 
 
 class MemberChanges:
     """Runs the procedures of one run, and passes all other requests to the deployment.  Thread-safe."""
 
-    def __init__(self, system: System, hosts: list[str], deployment: Deployment, monitor: ClusterMonitor) -> None:
+    def __init__(self, system: System, hosts: Sequence[str], deployment: Deployment, monitor: ClusterMonitor) -> None:
         self.cancelled = threading.Event()
         """A procedure ends early once this is set."""
         self._system = system
@@ -121,9 +121,10 @@ class MemberChanges:
         """Like `Deployment.send_all`.  A procedure has deadlines of its own."""
         host, request = next(iter(requests.items()), ("", Request()))
         if request.get("by") != PROCEDURE:
-            if "fault" in request:
-                (self._other_faults.discard if request["do"] == "undo" else self._other_faults.add)(request["fault"])
-            return self._deployment.send_all(requests, deadline_s)
+            answers = self._deployment.send_all(requests, deadline_s)
+            holds = request.get("do") != "undo" and any(answer.ok for answer in answers.values())
+            (self._other_faults.add if holds else self._other_faults.discard)(request.get("fault", ""))
+            return answers
         if request["do"] != "undo":
             return {host: self._run(host, request, deadline_s)}
         if request["fault"] in self._away:
@@ -164,14 +165,12 @@ class MemberChanges:
 
     def _check(self, procedure: _Procedure) -> None:
         leaves, joins, members = procedure.leaves, procedure.joins, self._members()
-        if leaves and role_in(members, leaves) == NONE:
+        if leaves and not self._monitor.is_member(leaves):
             raise _Abandoned(f"{leaves} is not a member")
         if members.voters == (leaves,):
             raise _Abandoned(f"{leaves} is the last voter")
-        if joins != leaves and role_in(members, joins) != NONE:
-            raise _Abandoned(f"{joins} is a member already")
-        if any(c.host == joins != leaves and c.change not in self._confirmed for c in self._undecided()):
-            raise _Abandoned(f"{joins} may be a member already")
+        if joins != leaves and self._monitor.is_member(joins):
+            raise _Abandoned(f"{joins} {'may be' if role_in(members, joins) == NONE else 'is'} a member already")
 
     def _add(self, procedure: _Procedure) -> None:
         host, before = procedure.joins, self._members()
@@ -179,12 +178,12 @@ class MemberChanges:
         if procedure.join == VOTER:
             joined = Members((*before.voters, host), before.learners)
         start = functools.cache(lambda: self._deployment.join(host, joined, procedure.deadline_s))
-        self._stop_if_running(procedure, host)  # a removed server that was left running
+        self._deployment.leave(host, procedure.deadline_s)  # a removed server may still run there
         try:
             self._step(procedure, "add-voter" if procedure.join == VOTER else "add-learner", host, start)
         except _Abandoned:
-            if self._monitor.membership.possible_roles(host) == {NONE}:
-                self._stop_if_running(procedure, host)
+            if not self._monitor.is_member(host):
+                self._deployment.leave(host, procedure.deadline_s)
             raise
         if not any(self._has_joined(host) for _ in self._until_deadline()):
             raise _Abandoned(f"{host} was added, and has not joined: {self._monitor.describe([host])}")
@@ -200,10 +199,6 @@ class MemberChanges:
         host = procedure.leaves
         self._step(procedure, "remove", host)
         if procedure.removed == STOPPED:
-            self._deployment.leave(host, procedure.deadline_s)
-
-    def _stop_if_running(self, procedure: _Procedure, host: str) -> None:
-        if self._monitor.all_running([host]):
             self._deployment.leave(host, procedure.deadline_s)
 
     def _request(self, procedure: _Procedure, host: str, **request: str) -> None:
@@ -224,7 +219,7 @@ class MemberChanges:
             if self._repeat(procedure, step, start or (lambda: None)):
                 outcome = "ok"
         finally:
-            if outcome != "ok" and not (step.is_accepted or step.is_in_doubt):
+            if outcome != "ok" and not (step.is_accepted or step.may_have_happened):
                 outcome = "fail"
             procedure.has_acted |= outcome != "fail"
             self._monitor.note_change(outcome, step.change, None if outcome == "ok" else step.error)
@@ -239,9 +234,11 @@ class MemberChanges:
         next_try, tries = 0.0, itertools.count()
         for _ in self._until_deadline():
             listing = self._listing(step)
-            if self._rules.starts_first or step.is_accepted or (listing and step.is_in_doubt):
+            is_committed = self._is_committed(step, listing)
+            step.may_have_happened |= is_committed or bool(listing - {step.change.host})
+            if self._rules.starts_first or step.is_accepted or is_committed:
                 start()
-            if self._is_committed(step, listing) and (step.is_accepted or step.is_in_doubt):
+            if is_committed:
                 return True
             if time.monotonic() >= next_try and (via := self._via(step, next(tries))):
                 is_accepted = self._try(procedure, step, via)
@@ -253,13 +250,15 @@ class MemberChanges:
         change = step.change = replace(step.change, via=via)
         if change.action == "remove" and change.host == self._monitor.leader() and not self._rules.removes_leader:
             step.error = f"{change.host} has not stepped down"
-            self._deployment.send_all({change.host: Request(do="step-down", fault=procedure.fault)}, procedure.deadline_s)
+            self._deployment.send_all(
+                {change.host: Request(do="step-down", fault=procedure.fault)}, procedure.deadline_s
+            )
             return False
         try:
             with self._deployment.access(via, max(CHANGE_MIN_S, ELECTIONS * self._timing.detect_s)) as server:
                 self._interface(via).change(server, MemberChange(change.action, change.host, step.before))
         except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
-            step.is_in_doubt |= not isinstance(error, OperationFailed)
+            step.may_have_happened |= not isinstance(error, OperationFailed)
             if step.error != (problem := f"{via}: {printable(str(error)) or type(error).__name__}"):
                 self._monitor.log(f"{change.change} {change.host} is not {_DONE[change.action]} yet: {problem}")
             step.error = problem
@@ -283,7 +282,9 @@ class MemberChanges:
     def _is_committed(self, step: _Step, listing: set[str]) -> bool:
         """Whether these servers are a majority of the voters after the step.  A server that joins does not count."""
         voters = set(step.before.voters) - {step.change.host}
-        return 2 * len(voters & listing) > len(voters) or step.change.change not in self._undecided_names()
+        with self._monitor.lock:
+            is_decided = all(change.change != step.change.change for change in self._monitor.membership.undecided)
+        return is_decided or 2 * len(voters & listing) > len(voters)
 
     def _until_deadline(self) -> Iterator[None]:
         """Yields at once, and then every POLL_S until a step's deadline."""
@@ -296,17 +297,12 @@ class MemberChanges:
 
     # ---- what is known -----------------------------------------------------------------------------------------------
 
-    def _undecided(self) -> list[Reconfigure]:
-        return self._monitor.membership.undecided
-
-    def _undecided_names(self) -> set[str]:
-        return {change.change for change in self._undecided()}
-
     def _members(self) -> Members:
         """The members after the changes that are decided, or were `ok`."""
-        membership = self._monitor.membership
-        confirmed = [change for change in membership.undecided if change.change in self._confirmed]
-        return Membership(membership.roles | {change.host: ROLE_AFTER[change.action] for change in confirmed}).members
+        with self._monitor.lock:
+            roles, undecided = dict(self._monitor.membership.roles), self._monitor.membership.undecided
+        roles |= {change.host: ROLE_AFTER[change.action] for change in undecided if change.change in self._confirmed}
+        return Membership(roles).members
 
     @functools.cached_property
     def _rules(self) -> Reconfiguration:

@@ -84,10 +84,10 @@ class MemberPolls:
         return _Round(self._steps, self._monitor.stops[host])
 
     def _is_due(self, host: str) -> bool:
-        membership = self._monitor.membership
-        if not self._monitor.all_running([host]) or membership.possible_roles(host) == {NONE}:
-            return False
-        return bool(membership.undecided) or self.lists().get(host) != membership.members
+        listed, membership = self.lists().get(host), self._monitor.membership
+        with self._monitor.lock:
+            may_be_member = self._monitor.all_running([host]) and membership.possible_roles(host) != {NONE}
+            return may_be_member and (bool(membership.undecided) or listed != membership.members)
 
     def _watch(self, host: str) -> None:
         last_problem = ""

@@ -87,6 +87,7 @@ from onethrone.harness.runs.intake import NoEpochs
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.names import nodes_of
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
@@ -490,6 +491,9 @@ class Phases:
     own_errors: list[str] = dataclasses.field(default_factory=list)
     """What went wrong with a workload of the user's."""
 
+    def __post_init__(self) -> None:
+        self.changes = MemberChanges(self.system, self.names, self.deployment, self.monitor)
+
     @property
     def servers(self) -> Sequence[str]:
         """The hosts that elect a leader among themselves: the members, and no candidates for a lease."""
@@ -532,7 +536,7 @@ class Phases:
     def run_schedule(self, schedule: Schedule, watch: Watch | None) -> NemesisDriver:
         driver = NemesisDriver(
             schedule,
-            self.deployment.send_all,
+            self.changes.send_all,
             self.cluster.addresses,
             self.recorder,
             self.monitor,
@@ -546,7 +550,7 @@ class Phases:
             election=self.run_op.election,
             objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
         )
-        self.not_undone = driver.not_undone
+        self.not_undone, self.changes.cancelled = driver.not_undone, driver.finished
         untried = self.log_untried(schedule)
         try:
             with self.showing_time_left(schedule):
@@ -577,11 +581,11 @@ class Phases:
                 self.deployment.stage(release)
 
         live_faults.prepare = stage_releases
-        send_all, addresses = self.deployment.send_all, self.cluster.addresses
+        send_all, addresses = self.changes.send_all, self.cluster.addresses
         nemesis = LiveNemesis(
             live_faults, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch
         )
-        self.not_undone = nemesis.not_undone
+        self.not_undone, self.changes.cancelled = nemesis.not_undone, nemesis.finished
         try:
             with nemesis:
                 live(self, nemesis, workload)
@@ -810,6 +814,7 @@ class Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
+        self.changes.stop()
         self.begin_shutdown()  # not earlier: in that phase, reads count as final even if the cluster has not recovered
         if line := self.rules.describe_end(self.monitor):
             self.progress.log(line)

@@ -19,7 +19,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from onethrone.harness import ConnectionRefused
@@ -96,6 +96,15 @@ class StatusPoller:
 
     def _poll(self, host: str, stale: Reports) -> None:
         sent_ns = time.monotonic_ns()
+        with self.connecting(host) as connect:
+            answers = list(self._queries[host](connect, DEADLINE_S))
+            error_ns = (time.monotonic_ns() - sent_ns + 1) // 2
+        for value in self._values(answers, stale):
+            self._monitor.report(host, "status", value, controller_ns=sent_ns + error_ns, error_ns=error_ns)
+
+    @contextmanager
+    def connecting(self, host: str) -> Iterator[Connect]:
+        """Yields a function that connects to a port of the host's server.  Its connections end with the block."""
         with ExitStack() as connections:
 
             def connect(port: int) -> SocketLike:
@@ -103,10 +112,7 @@ class StatusPoller:
                 connections.callback(disconnect, connection)
                 return connection
 
-            answers = list(self._queries[host](connect, DEADLINE_S))
-            error_ns = (time.monotonic_ns() - sent_ns + 1) // 2
-        for value in self._values(answers, stale):
-            self._monitor.report(host, "status", value, controller_ns=sent_ns + error_ns, error_ns=error_ns)
+            yield connect
 
     def _connect(self, host: str, port: int) -> SocketLike:
         """A server listens on its host's loopback, or only at one of the host's addresses."""

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 from onethrone.nemesis import target_lists
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import MEMBERS
 from onethrone.nemesis.kinds.interface import (
     Effects,
@@ -111,6 +112,9 @@ class MemberKind(Kind):
             return f"{joins} is added"
         change = f"replaced by {'an empty server on its host' if joins == leaves else joins}" if joins else "removed"
         return f"{leaves} is {'stopped and ' * (fate == RETURNS)}{change}{', and left running' * (fate == RUNNING)}"
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"the voters are now {join_names(evidence['voters'])}"
 
 
 class AddMember(MemberKind):
