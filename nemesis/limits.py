@@ -19,6 +19,7 @@ The rules:
 4.  Limits from several sources combine to the stricter of each.
 5.  Where there is a lease, `max_down` holds for its candidates and for the servers of its store separately.  A link
     between the two counts against the candidate, unless fewer servers of the store account for the links.
+6.  Only members count against `max_down`.  One that joins counts until it serves.
 
 Example: two servers may not be broken at once, and n1 is paused already:
 
@@ -39,7 +40,7 @@ from onethrone.nemesis.faults import KINDS, Fault, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import Effects
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import ClusterView, pick, rng_of
+from onethrone.nemesis.targets import NO_MEMBERS, ClusterView, pick, rng_of
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -97,6 +98,22 @@ def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
     return hit
 
 
+def on_members(effects: Effects, view: ClusterView) -> Effects:
+    """The effects, less those on spare hosts and removed servers, and on their links."""
+    others = {*view.spares, *view.removed}
+
+    def kept(hosts: Collection[str]) -> list[str]:
+        return [host for host in hosts if host not in others]
+
+    return [
+        {
+            name: {host: kept(value[host]) for host in kept(value)} if isinstance(value, Mapping) else kept(value)
+            for name, value in effect.items()
+        }
+        for effect in effects
+    ]
+
+
 class _LimitedPart(NamedTuple):
     """What one part of a fault does, as far as the schedule alone can tell."""
 
@@ -106,10 +123,16 @@ class _LimitedPart(NamedTuple):
     effects: Effects
     origin: str
     """The id of the fault that chose its servers: its own, unless its targets are a reference."""
+    is_about_others: bool
+    """Whether it is aimed at a spare or a removed server, which only the run can find."""
 
 
 def within(
-    schedule: Schedule, limits: Limits, servers: Sequence[str], candidates: Sequence[str] = ()
+    schedule: Schedule,
+    limits: Limits,
+    servers: Sequence[str],
+    candidates: Sequence[str] = (),
+    spares: Sequence[str] = (),
 ) -> tuple[Schedule, dict[str, str]]:
     """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
 
@@ -125,9 +148,12 @@ def within(
         candidates=tuple(candidates),
         acting=tuple(server for server in free if server in candidates)[:1],
         aimed=aimed,
+        spares=tuple(spares),
     )
     for fault in schedule.faults:
-        aimed[fault.id] = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
+        is_change = KINDS[fault.kind].changes_members  # a replacement has a second host
+        hosts = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
+        aimed[fault.id] = (resolve(fault, view, schedule.seed).targets or hosts) if is_change else hosts
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
@@ -144,12 +170,16 @@ def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _Limite
     resolved = resolve(part, view, schedule.seed)
     reference = target_lists.reference_of(part.targets)
     origin = reference.fault if reference else part.id
-    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.limited_effects, origin)
+    is_about_others = resolved.kind.changes_members or part.targets in NO_MEMBERS
+    effects = resolved.limited_effects
+    if resolved.kind.shaped:  # a spare that a fault is aimed at may have joined by then, so only its links are left out
+        effects = on_members(effects, msgspec.structs.replace(view, spares=tuple({*view.spares} - {*resolved.targets})))
+    return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, effects, origin, is_about_others)
 
 
 def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
-    if not part.hosts:
+    if not part.hosts and not part.is_about_others:
         return "there is nobody else whom it could hit"
     if reason := limits.refuse(part.hosts, part.effects, candidates=view.candidates):
         return reason
@@ -158,7 +188,7 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     for other in overlapping:
         hit.setdefault(other.origin, set()).update(broken(other.effects, view.candidates))
     roles = [
-        role for role in _by_role(set(view.servers), view.candidates) if role & broken(part.effects, view.candidates)
+        role for role in _by_role(set(view.hosts), view.candidates) if role & broken(part.effects, view.candidates)
     ]
     count = max((min(len(role), sum(len(role & servers) for servers in hit.values())) for role in roles), default=0)
     if limits.max_down is None or count <= limits.max_down:

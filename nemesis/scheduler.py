@@ -73,7 +73,7 @@ import msgspec
 
 from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
 from onethrone.nemesis.timeline import START, STOP, WAIT, TimelineEntry, entries
@@ -361,7 +361,7 @@ class NemesisScheduler:
         return {
             server
             for active in self._active.values()
-            for server in broken(active.resolved.limited_effects, view.candidates)
+            for server in broken(on_members(active.resolved.limited_effects, view), view.candidates)
         }
 
     def _admit(self, resolved: ResolvedFault, view: ClusterView) -> str:
@@ -373,9 +373,11 @@ class NemesisScheduler:
         held = self._held(view)
         electing = bool(held) and (view.leader is None or view.leader in held)
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
-        refused = self._limits.refuse(resolved.acting, resolved.limited_effects, self._down, view.candidates)
+        self._down.difference_update(view.removed)
+        effects = on_members(resolved.limited_effects, view)
+        refused = self._limits.refuse(resolved.acting, effects, self._down, view.candidates)
         if not refused:
-            self._down |= broken(resolved.limited_effects, view.candidates)
+            self._down |= broken(effects, view.candidates)
         return refused
 
     # ---- one fault -------------------------------------------------------------------------------------------------

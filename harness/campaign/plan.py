@@ -501,7 +501,15 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: st
     kinds = plan.fault_sets[fault_set]
     unsupported = _unsupported(plan, run) if kinds else {}
     kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
+    if hosts.names and any(KINDS[kind].changes_members for kind in kinds if kind in KINDS):
+        run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
     return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
+
+
+def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
+    """These hosts, which exist, with the rest of their ensemble as spares."""
+    whole = next(hosts_of(plan, each) for each in plan.hosts.ensembles if hosts.names[0] in spec_of(plan, each).names)
+    return msgspec.structs.replace(whole, spares=len(whole.names) - len(hosts.names))
 
 
 def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:

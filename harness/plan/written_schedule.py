@@ -41,6 +41,7 @@ from onethrone.harness.plan.options import ScheduleData
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.kinds.members import spares_needed
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
@@ -141,7 +142,7 @@ def _build(
     hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "", {})
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
-    defaults: Document = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
+    defaults: Document = {"seed": seed, "servers": max(servers or _least_servers(in_order), schedules.SERVERS_MIN)}
     head = defaults | _default_phases(in_order, head) | head
     schedule = Schedule(faults=in_order, **{field_of[key].name: value for key, value in head.items()})
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
@@ -168,10 +169,12 @@ def _with_hosts(value: Any, services: Services, is_target: bool = False) -> Any:
     return target_lists.renamed(value, services, targets.TARGETS) if is_target and isinstance(value, str) else value
 
 
-def _highest_host(all_faults: Sequence[Fault]) -> int:
-    """A schedule that names n5 needs five servers."""
+def _least_servers(all_faults: Sequence[Fault]) -> int:
+    """A schedule that names n5 needs five hosts.  Some of them may be the spares that it adds."""
     hosts = (target_lists.host_of(name) for fault in all_faults for name in target_lists.names(fault.targets))
-    return max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
+    highest = max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
+    counts = range(schedules.SERVERS_MIN, highest)
+    return next((count for count in counts if count + spares_needed(all_faults, count) >= highest), highest)
 
 
 def _default_phases(in_order: Sequence[Fault], head: Document) -> Document:

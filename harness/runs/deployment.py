@@ -125,6 +125,8 @@ class Deployment:
         system = WithServices(system, cluster.services)
         self._specs = {host: system.server(host) for host in cluster.remotes}
         self._servers = {host: self._specs[host] for host in cluster.servers}
+        self._resting = set(monitor.view().spares)
+        """The spares, and the hosts whose servers have left.  Not even a reboot starts them."""
         self._installed: dict[str, list[str]] = {}
         """By host, the files that are not its server's data, wherever they lie."""
         self._releases = {"": Release(system, cluster.programs)}
@@ -278,11 +280,8 @@ class Deployment:
         self._unstarted.update(self._specs)
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        spares = {
-            host: Request(do="define", server=self._start_definition(host)) for host in self._monitor.view().spares
-        }
-        self._request_all(spares, deadline_s)
-        hosts = [host for host in self._specs if host not in (*self._candidates, *spares)]
+        self._define(self._resting, deadline_s)
+        hosts = [host for host in self._specs if host not in (*self._candidates, *self._resting)]
         self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)
         self._status_poller.start()
 
@@ -300,14 +299,15 @@ class Deployment:
     def join(self, host: str, members: Members, deadline_s: float) -> None:
         """Start a new server, with empty data, that is configured to join these members.  It is one of them.
 
-        A server that still runs on the host is stopped first.  The new one runs the release that most members run.  If
-        a fault holds the host's server down, it starts when that fault ends.  Raises HostError.
+        A server that still runs on the host is stopped first.  Unless that host was upgraded, the new server runs
+        the release of most members.  If a fault holds it down, it starts when that fault ends.  Raises HostError.
         """
         is_used = host not in self._unstarted
         self.leave(host, deadline_s)
         self._joined[host] = members
         versions = Counter(self._release_on[other].version for other in members.voters if other != host)
-        release = self._release_on[host] = self._releases[max(versions, key=versions.__getitem__, default="")]
+        version = self._release_on[host].version or max(versions, key=versions.__getitem__, default="")
+        release = self._release_on[host] = self._releases[version]
         spec = self._specs[host] = self._servers[host] = release.system.server(host)
         self._upload_files(host)
         for staged in self._releases.values():
@@ -315,18 +315,22 @@ class Deployment:
             if staged.version:
                 self._stage_on(host, staged)
         self.intake.replace_server(host, spec)
+        self._status_poller.replace_query(host, spec.status)
         self._unstarted.discard(host)
-        self._request_all({host: Request(do="define", server=self._start_definition(host), empty=is_used)}, deadline_s)
-        self.restart(host, deadline_s)
+        self._define([host], deadline_s, empty=is_used)
+        self._resting.discard(host)
+        self._request_all({host: Request(do="start")}, deadline_s)
 
     def leave(self, host: str, deadline_s: float) -> None:
-        """Stop a host's server, if it runs.  Only `restart` and `join` start it again.  Raises HostError."""
+        """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""
+        self._resting.add(host)
         how = "kill" if self._monitor.is_paused(host) else "stop"
         self._request_all({host: Request(do="stop", how=how)}, deadline_s)
 
-    def restart(self, host: str, deadline_s: float) -> None:
-        """Start a server that has left, as it was and with its data.  Raises HostError."""
-        self._request_all({host: Request(do="start")}, deadline_s)
+    def _define(self, hosts: Collection[str], deadline_s: float, *, empty: bool = False) -> None:
+        """Describe servers that do not run to their injectors, so that faults can hold them all the same."""
+        requests = {host: Request(do="define", server=self._start_definition(host), empty=empty) for host in hosts}
+        self._request_all(requests, deadline_s)
 
     @contextlib.contextmanager
     def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
@@ -581,6 +585,9 @@ class Deployment:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
         self.start_latency(reboots.DEADLINE_S, [host])
+        if host in self._resting:
+            self._define([host], reboots.DEADLINE_S)
+            return
         self._injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
@@ -639,7 +646,8 @@ class Deployment:
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
         """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
-        inspections = {host: server.inspection for host, server in self._servers.items() if server.inspection}
+        started = {host: server for host, server in self._servers.items() if host not in self._unstarted}
+        inspections = {host: server.inspection for host, server in started.items() if server.inspection}
         if not inspections:
             return
         data_dirs = {host: folder / "data" for host, folder in folders.items()}

@@ -135,6 +135,7 @@ class Intake:
         """A new server is about to start on the host.  The old one's identity goes on meaning that host."""
         self.parsers[host] = server.parser()
         self.sid_by_identity[server.identity] = self.sids[host]
+        self.changed_data.discard(host)
 
     def fail(self, host: str, problem: str) -> None:
         """Log a problem that makes the run incomplete."""
@@ -299,7 +300,8 @@ class Intake:
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words
             design += "; its policy restarts it" * stopped.restarts
-            self._monitor.log(f"{host} {stopped.describe()}, and we did not stop it{design}")
+            context = ", and we did not stop it" if self._monitor.is_member(host) else " after its removal"
+            self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
         """The whole host did not run in this time, whatever its own injector thinks."""

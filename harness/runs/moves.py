@@ -21,7 +21,6 @@ import re
 import threading
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from functools import cached_property
 
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.hosts.injectors import Injectors
@@ -87,14 +86,14 @@ class Moves:
         """Why these hosts cannot move now; empty if they can."""
         if offline := [host for host, injector in self._injectors.items() if injector.offline or injector.lost]:
             return f"{offline[0]} is frozen or lost, so its rules could not follow the move"
+        named = self._named()
         for host in moving:
-            if users := [other for other in self._homes if other != host and self._homes[host] in self._named[other]]:
+            if users := [other for other in self._homes if other != host and self._homes[host] in named[other]]:
                 return f"the command or the files of {users[0]} have the address of {host}, not its name"
             if re.search(address_pattern([self._homes[host]]), self._servers[host].identity):
                 return f"the id of {host} has its address"
         return ""
 
-    @cached_property
     def _named(self) -> dict[str, set[str]]:
         """By host, the addresses that its server is configured with."""
         pattern, named = re.compile(address_pattern(self._homes.values())), {}

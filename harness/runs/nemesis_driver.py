@@ -39,7 +39,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import Watch
 from onethrone.nemesis.faults import KINDS, Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     ARM,
@@ -312,7 +312,7 @@ class NemesisDriver:
         now = time.monotonic()
         unconfirmed = {server for server, until in self._unconfirmed_until.items() if now < until}
         view = self._monitor.view(self._scheduler.broken)
-        return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed))
+        return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed) - {*view.removed})
 
     def _submit(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
         for step in steps:
@@ -346,7 +346,7 @@ class NemesisDriver:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
         for op in ops:
             if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
-                released = broken(op.resolved.effects, self._candidates)
+                released = broken(on_members(op.resolved.effects, self._monitor.view()), self._candidates)
                 self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
         failures = self._scheduler.undo_failures
         (self._disarm.set if failures or self._finished.is_set() else self._disarm.clear)()

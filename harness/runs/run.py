@@ -67,7 +67,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.hosts import spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, system_of
 from onethrone.harness.report.changes import incident_file
 from onethrone.harness.report.formatting import sentence
@@ -452,7 +452,7 @@ class _Run:
 
     def repair(self) -> str:
         """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""
-        spec, directory = host_spec(self.plan.hosts), self.plan.hosts.directory
+        spec, directory = spec_with_spares(self.plan.hosts), self.plan.hosts.directory
         if not self.still_broken or (spec.provisioned and not self.keep):
             return ""
         heal = ["onethrone", "heal", "--hosts", ",".join(spec.names)]

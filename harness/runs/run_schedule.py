@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,6 +23,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, has_changing_members, in_every_role
+from onethrone.harness.plan.hosts import spares_of
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, hosts_of_services, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
@@ -32,9 +34,11 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
+from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
 from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
+from onethrone.nemesis.kinds.members import MemberKind, spares_needed
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import ClusterView
@@ -115,10 +119,15 @@ def with_spares(plan: Plan) -> Plan:
     """The plan with as many spare hosts as its schedule needs.  Raises UsageError if it names too few hosts.
 
     Of hosts that exist, each spare is one member fewer, for whom the seed may draw another schedule.  So their number
-    grows one by one until it is enough.
+    grows one by one until it is enough.  A drawn schedule makes do with those that there are (`_within_spares`).
     """
+    is_drawn = not plan.nemesis.schedule
+    if is_drawn and plan.hosts.names and plan.hosts.spares is not None:
+        return plan
     while (needed := _spares_needed(plan)) > (spares := plan.hosts.spares or 0):
         if plan.hosts.names and len(host_names(plan)) <= MIN_PARTICIPANTS:
+            if is_drawn:
+                break
             raise UsageError(
                 f"the schedule needs {plural(needed, 'spare host')} besides {MIN_PARTICIPANTS} members, and there are "
                 f"{plural(len(plan.hosts.names), 'host')} in all",
@@ -138,10 +147,33 @@ def _spares_needed(plan: Plan) -> int:
             schedule = draw(plan, system_of(plan), set(BACKENDS)).schedule
         else:
             return 0
-        needed = replace(schedule, servers=len(host_names(plan))).spares
+        needed = max(replace(schedule, servers=len(host_names(plan))).spares, _named_spares(schedule, plan.hosts.names))
         return needed if needed and has_changing_members(plan, system_of(plan)) else 0
     except UsageError:
         return 0
+
+
+def _named_spares(schedule: Schedule, hosts: Sequence[str]) -> int:
+    """How many of these hosts, counted from the last, include all that join by name before any server has left."""
+    kinds = [(KINDS[fault.kind], fault.targets) for fault in schedule.faults]
+    changes = [(kind, targets) for kind, targets in kinds if isinstance(kind, MemberKind)]
+    named = {target_lists.host_of(targets) for _, targets in takewhile(lambda one: not one[0].removes, changes)}
+    return next((len(hosts) - index for index, host in enumerate(hosts) if host in named), 0)
+
+
+def _within_spares(drawn: FilteredSchedule, spares: int) -> FilteredSchedule:
+    """The schedule, less its changes of members from the first one on for which no spare host is left."""
+    schedule, left_out = drawn
+    changes = [fault for fault in schedule.faults if KINDS[fault.kind].changes_members]
+    count = next(n for n in range(len(changes), -1, -1) if spares_needed(changes[:n], schedule.servers) <= spares)
+    if count == len(changes):
+        return drawn
+    if len(changes) - count == len(schedule.faults):
+        remedy = Message("Name more with ", Option("hosts"), "; the last ones are the spares.")
+        raise UsageError(f"{changes[count].kind} needs a spare host, and every host is a member", remedy=remedy)
+    names = [left_out, *(f"{fault.id} {fault.kind} (no spare host is left)" for fault in changes[count:])]
+    kept = schedule.only(fault for fault in schedule.faults if fault not in changes[count:])
+    return FilteredSchedule(kept, ", ".join(filter(None, names)))
 
 
 def _read_schedule(plan: Plan) -> Schedule:
@@ -261,7 +293,7 @@ def choose(
     if fixed_schedule is None:
         _refuse_impossible_kinds(plan, capabilities, profile.candidates)
         able = {name: {needs for needs, why in own.items() if not why} for name, own in capabilities.items()}
-        schedule, left_out = _draw(plan, system, able, ensemble)
+        schedule, left_out = _within_spares(_draw(plan, system, able, ensemble), len(ensemble.spares))
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
@@ -416,7 +448,8 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     limits = limits_of(plan)
     if limits == NO_LIMITS:
         return schedule, {}
-    return within(schedule, limits, host_names(plan), tuple(system_of(plan).profile().candidates))
+    candidates = tuple(system_of(plan).profile().candidates)
+    return within(schedule, limits, host_names(plan), candidates, spares_of(plan.hosts))
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:

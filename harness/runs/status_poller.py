@@ -56,7 +56,7 @@ class StatusPoller:
         monitor: ClusterMonitor,
     ) -> None:
         """`queries` has the hosts whose servers have a status.  `addresses` are each host's own."""
-        self._queries = queries
+        self._queries = dict(queries)
         self._addresses = addresses
         self._sid_by_identity = sid_by_identity
         self._forward = forward
@@ -70,6 +70,11 @@ class StatusPoller:
             thread = threading.Thread(target=self._watch, args=(host,), name=f"status {host}", daemon=True)
             thread.start()
             self._threads.append(thread)
+
+    def replace_query(self, host: str, query: Query | None) -> None:
+        """A new server has taken the place of this host's."""
+        if query is not None:
+            self._queries[host] = query
 
     def stop(self) -> None:
         """Stop polling.  Waits for the requests that are under way, which have their deadlines."""

@@ -170,8 +170,14 @@ def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
 
 
 def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
-    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it."""
-    view = ClusterView(tuple(run.ensemble), leader=next(iter(run.voters)))
+    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it.
+
+    Nothing is known beforehand of a majority whose members change.
+    """
+    if any(KINDS[fault.kind].changes_members for fault in schedule.faults):
+        return
+    members = tuple(host for host, entry in run.ensemble.items() if entry.role != "spare")
+    view = ClusterView(members, leader=next(iter(run.voters)))
     permanent = [fault for fault in schedule.faults if fault.for_s is None]
     stopping = [fault for fault in permanent if KINDS[fault.kind].effect in ("down", "paused")]
     for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
