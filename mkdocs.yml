@@ -48,6 +48,7 @@ nav:
       - ci.md
       - campaigns.md
       - leases.md
+      - membership.md
       - failover.md
       - choosing-a-timeout.md
       - report.md

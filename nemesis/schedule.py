@@ -49,7 +49,7 @@ from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.data import COPY_AT
 from onethrone.nemesis.kinds.interface import ENDLESS_S
-from onethrone.nemesis.kinds.members import spares_needed
+from onethrone.nemesis.kinds.members import ReplaceMember, spares_needed
 from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
 
@@ -472,6 +472,7 @@ def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
     if len(KINDS[earlier.kind].parts(earlier, 3)) > 1:
         return f"{earlier.id} is several faults in a row, which hit different servers"
     terms = target_lists.parse(earlier.targets)
+    terms *= 2 if earlier.kind == ReplaceMember.name and ReplaceMember().takes_spare(earlier) else 1
     if reference.position > len(terms) and target_lists.one_each(terms) and "@" not in earlier.targets:
         return f"{earlier.id} is aimed only at {earlier.targets}"
     return ""

@@ -9,7 +9,8 @@ The keys are those of a saved schedule (`nemesis.schedule`), with these shortcut
 
 1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may be written beside the
     other keys.  A fault's `id` is its position (f1, f2, ...), and a network fault isolates its targets.
-2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.
+2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.  After a change of members
+    without a length, a fault waits until the cluster has converged.
 3.  Any other fault without `at` starts a second after all before it have ended, once the cluster has converged.
     For a permanent fault, only the start counts.
 4.  A fault with `until` and without `for` is held for at least a second.  With neither it is permanent.
@@ -41,6 +42,7 @@ from onethrone.harness.plan.options import ScheduleData
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.kinds.members import spares_needed
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
@@ -141,7 +143,7 @@ def _build(
     hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "", {})
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
-    defaults: Document = {"seed": seed, "servers": max(servers or _highest_host(in_order), schedules.SERVERS_MIN)}
+    defaults: Document = {"seed": seed, "servers": max(servers or _least_servers(in_order), schedules.SERVERS_MIN)}
     head = defaults | _default_phases(in_order, head) | head
     schedule = Schedule(faults=in_order, **{field_of[key].name: value for key, value in head.items()})
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
@@ -168,10 +170,12 @@ def _with_hosts(value: Any, services: Services, is_target: bool = False) -> Any:
     return target_lists.renamed(value, services, targets.TARGETS) if is_target and isinstance(value, str) else value
 
 
-def _highest_host(all_faults: Sequence[Fault]) -> int:
-    """A schedule that names n5 needs five servers."""
+def _least_servers(all_faults: Sequence[Fault]) -> int:
+    """A schedule that names n5 needs five hosts, of which its spares are the last."""
     hosts = (target_lists.host_of(name) for fault in all_faults for name in target_lists.names(fault.targets))
-    return max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
+    highest = max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
+    counts = range(schedules.SERVERS_MIN, highest)
+    return next((servers for servers in counts if servers + spares_needed(all_faults, servers) >= highest), highest)
 
 
 def _default_phases(in_order: Sequence[Fault], head: Document) -> Document:
@@ -242,6 +246,8 @@ class _FaultReader:
             choices = [*self._earlier, CONVERGED] if key == "after" else list(self._earlier)
             if other is None:
                 yield key, f"there is no fault {name!r} above this one{toml.did_you_mean(name, choices[-100:])}"
+            elif key == "after" and other.for_s is None and KINDS[other.kind].changes_members:
+                fields |= {"at_s": round(_end_s(other) + fields.get("at_s", STEP_S), 9), "after": CONVERGED}
             elif key == "after" and other.for_s is None:
                 yield key, f'{other.id} is permanent; give it a length with `for`, or write with = "{other.id}"'
             else:

@@ -216,7 +216,9 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
     waits += ", once the cluster has converged" if fault.after and not fault.until else ""
-    if fault.for_s is None:
+    if fault.for_s is None and KINDS[fault.kind].changes_members:
+        lasts = "once and for all"
+    elif fault.for_s is None:
         lasts = "until full recovery" if schedule.conditional else f"until {schedule.full_recovery_at_s:g} s"
     else:
         lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"

@@ -88,6 +88,8 @@ class LiveFaults:
             check(fault)
         except FaultError as error:
             raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
+        if why := run_schedule.why_no_change(self.plan, self._system, fault):
+            raise UsageError(why, where=kind)
         stores = len(self._hosts) - len(self.profile.candidates)
         for mistake in replace(self.schedule, faults=(fault,)).missing_roles(stores, len(self.profile.candidates)):
             raise UsageError(mistake.message, where=kind)

@@ -171,6 +171,8 @@ class MemberChanges:
             raise _Abandoned(f"{leaves} is the last voter")
         if joins != leaves and self._monitor.is_member(joins):
             raise _Abandoned(f"{joins} {'may be' if role_in(members, joins) == NONE else 'is'} a member already")
+        if joins and not self._rules.same_host and joins not in self._monitor.view().spares:
+            raise _Abandoned(f"{joins} has had a server, and this system cannot use such a host again")
 
     def _add(self, procedure: _Procedure) -> None:
         host, before = procedure.joins, self._members()

@@ -32,12 +32,13 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis.faults import BACKENDS, KINDS, conflicts, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts, default_kinds
 from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
+from onethrone.nemesis.kinds.members import SAME
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
-from onethrone.nemesis.targets import ClusterView
+from onethrone.nemesis.targets import REMOVED, ClusterView
 
 OVERHEAD_S = 12.0
 """Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
@@ -296,19 +297,41 @@ def choose(
 
 
 def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
-    """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host."""
+    """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host.
+
+    Likewise for a change of members that the system cannot make.
+    """
+    where = written_schedule.name_of(plan.nemesis.schedule)
+    if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
+        raise UnsupportedFaults(
+            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            remedy="Change these faults, or leave them out.",
+            reasons={fault.kind: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
+        )
     candidates, names = len(system.profile().candidates), all_hosts(plan)
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
         spared = ", ".join(service.startup.name for service in system.profile().services)
         raise UsageError(
-            "\n".join(
-                f"{written_schedule.name_of(plan.nemesis.schedule)}: {wrong.fault}: {wrong.message}"
-                for wrong in mistakes
-            ),
+            "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}."
             + f" No fault can hit a service: {spared}." * bool(spared),
         )
+
+
+def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
+    """Why the system cannot make this change of members; empty if it can, or if the fault is none."""
+    if not KINDS[fault.kind].changes_members:
+        return ""
+    if plan.attach.enabled:
+        return KINDS[fault.kind].not_attached
+    name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
+    if rules is None or not has_changing_members(plan, system):
+        return _why_fixed_members(system)
+    if (join := fault.params.get("join")) and join not in rules.joins_as:
+        return f"no server joins {name} as a {join}; leave out `join`"
+    reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
+    return f"{name} cannot use a removed server's host again; use a spare" * (reuses_host and not rules.same_host)
 
 
 def check_latency(plan: Plan, capabilities: Capabilities) -> None:

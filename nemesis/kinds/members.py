@@ -89,7 +89,8 @@ class MemberKind(Kind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        return hosts[:1], {}
+        """A reference to a replacement means two hosts.  It is the member that leaves, and the other that joins."""
+        return tuple(sorted(hosts, key=lambda host: (host in view.servers) != self.removes)[:1]), {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"down": list(hosts[:1])}] if params.get("removed") == RETURNS else []
@@ -128,7 +129,7 @@ class AddMember(MemberKind):
     others = (FaultTemplate(name, SPARE),)
 
     def takes_spare(self, fault: Fault) -> bool:
-        return fault.targets == SPARE
+        return target_lists.names(fault.targets)[:1] == [SPARE]
 
     def check_params(self, fault: Fault) -> None:
         super().check_params(fault)
@@ -173,8 +174,9 @@ class ReplaceMember(MemberKind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        hosts, _ = super().aim(params, hosts, view, rng)
         if params.get("onto") == SAME or not hosts:
-            return hosts[:1], {}
+            return hosts, {}
         spares = [host for host in view.spares if host not in view.protected]
         return (hosts[0], spares[0]) if spares else (), {}
 
