@@ -116,6 +116,7 @@ class Ensemble:
             any.  See `initial_nodes`.
         joined: For each host whose server joins or has joined during the run, the members once it has.  The harness
             fills it in before it asks for that server's `ServerSpec` again.
+        changes_members: Whether the run may change the members.  Some systems need a setting for that.
     """
 
     nodes: Mapping[str, Node]
@@ -128,6 +129,7 @@ class Ensemble:
     owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     spares: Collection[str] = ()
     joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
+    changes_members: bool = False
 
     @property
     def initial_nodes(self) -> dict[str, Node]:

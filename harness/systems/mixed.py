@@ -13,6 +13,7 @@ The rules:
 5.  A bug is planted in the servers whose system has that bug.
 6.  A fault can be triggered by an event that every system has.  Each host watches for its own system's lines.
 7.  All systems speak one protocol, so the clients are those of the first host.  There are none if any system has none.
+8.  Members can change if every system supports that.
 """
 
 from __future__ import annotations
@@ -118,7 +119,11 @@ class MixedSystem:
     def server(self, host: str) -> ServerSpec:
         server = self._systems[host].server(host)
         events = {name: lines for name, lines in server.events.items() if name in self._shared_events}
-        return dataclasses.replace(server, events=events)
+        return dataclasses.replace(server, events=events, membership=server.membership if self._all_change else None)
+
+    @cached_property
+    def _all_change(self) -> bool:
+        return all(system.server(host).membership for host, system in self._systems.items())
 
     @cached_property
     def _shared_events(self) -> set[str]:

@@ -33,18 +33,18 @@ class JsonLinesRegisters(ClientSession):
     """Implements `RegisterClient`."""
 
     def write(self, value: int) -> None:
-        self._call("write", value, self._deadline_s)
+        self.call("write", value, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        return value if self._call("read", value, self._deadline_s) is True else None
+        return value if self.call("read", value, self._deadline_s) is True else None
 
     def read_all(self, deadline_s: float) -> list[int]:
-        values = self._call("read_all", 1, deadline_s)
+        values = self.call("read_all", 1, deadline_s)
         if not isinstance(values, list) or not all(type(value) is int for value in values):
             raise self._fail("the answer is not a list of numbers")
         return values
 
-    def _call(self, operation: str, value: int, deadline_s: float) -> Any:
+    def call(self, operation: str, value: int | str, deadline_s: float) -> Any:
         """Send one request, and return its result.  Raises `ClientError`."""
         self._check_usable()
         request = json.dumps({operation: value}).encode()

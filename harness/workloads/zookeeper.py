@@ -34,7 +34,7 @@ from dataclasses import dataclass
 from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
 
-CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, -11
+CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, RECONFIG, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, 16, -11
 
 OK, NO_NODE, NODE_EXISTS = 0, -101, -110
 
@@ -47,6 +47,8 @@ _ERROR_NAMES = {
     -6: "Unimplemented",
     -7: "OperationTimeout",
     -8: "BadArguments",
+    -13: "NewConfigNoQuorum",
+    -14: "ReconfigInProgress",
     NO_NODE: "NoNode",
     -102: "NoAuth",
     NODE_EXISTS: "NodeExists",
@@ -54,10 +56,11 @@ _ERROR_NAMES = {
     -114: "InvalidACL",
     -118: "SessionMoved",
     -119: "NotReadOnly",
+    -123: "ReconfigDisabled",
     -127: "ThrottledOp",
 }
 
-_SURELY_NOT_DONE = frozenset({-5, -6, -8, NO_NODE, -102, NODE_EXISTS, -112, -114, -118, -119, -127})
+_SURELY_NOT_DONE = frozenset({-5, -6, -8, -13, -14, NO_NODE, -102, NODE_EXISTS, -112, -114, -118, -119, -123, -127})
 """Codes after which a request has changed nothing: the others (and codes not known here) leave it open."""
 
 PING_XID, WATCH_XID = -2, -1
@@ -150,6 +153,11 @@ class ZooKeeperClient(ClientSession):
     def sync(self, path: str, deadline_s: float | None = None) -> None:
         """Wait until this server has applied what the leader had committed at the time of the call."""
         self._call(SYNC, _string(path), deadline_s)
+
+    def reconfig(self, joining: str = "", leaving: str = "", deadline_s: float | None = None) -> None:
+        """Change the members.  `joining` is a line such as "server.4=...", and `leaving` a server's id."""
+        lists = b"".join(_string(text) if text else struct.pack(">i", -1) for text in (joining, leaving, ""))
+        self._call(RECONFIG, lists + struct.pack(">q", -1), deadline_s)  # from whichever version is current
 
     def ping(self, deadline_s: float | None = None) -> None:
         """Renew the session and wait for the answer."""

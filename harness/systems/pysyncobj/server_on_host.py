@@ -7,6 +7,8 @@ JSON object a line, and get one back:
     {"write": 7}      {"done": true}, {"refused": why} if it surely did not happen, or {"unknown": why}
     {"read": 7}       {"done": true} or {"done": false}: whether this server has it
     {"read_all": 1}   {"done": [1, 2, 7]}: all that it has, once it has applied what was committed before the request
+    {"members": 1}    {"done": ["10.0.0.1:4321", ...]}: the members, as its own journal has them
+    {"add": "10.0.0.4:4321"}, {"remove": ...}      as for a write
 
 What happens to the server goes into `events.jsonl`, each line with `at`, the host's monotonic clock:
 
@@ -21,7 +23,8 @@ The rules:
 3.  The library never checks whom it has reached.  After a stale address, it may take one server for another for as
     long as that connection lasts.  So messages name their sender: we report the real leader, and the mistake as an
     error.  A vote keeps the id that the library stores.
-4.  Standard library and pysyncobj only; Python 3.9 or later.
+4.  The library refuses to remove its leader.  So a leader that is asked to leave hands over, in releases that can.
+5.  Standard library and pysyncobj only; Python 3.9 or later.
 """
 
 from __future__ import annotations
@@ -147,6 +150,8 @@ class Session(socketserver.StreamRequestHandler):
     """One client."""
 
     registers: Registers
+    is_leaving = threading.Event()
+    """Set while this server leads, and has been asked to remove itself (rule 4)."""
 
     def handle(self) -> None:
         with contextlib.suppress(OSError):  # the client disconnected
@@ -160,13 +165,17 @@ class Session(socketserver.StreamRequestHandler):
             return False
         try:
             ((operation, value),) = json.loads(line).items()
-            number = int(value)
+            argument = str(value) if operation in ("add", "remove") else int(value)
         except (ValueError, AttributeError, TypeError):
             return False
-        self.wfile.write(json.dumps(self.respond(operation, number)).encode() + b"\n")
+        self.wfile.write(json.dumps(self.respond(operation, argument)).encode() + b"\n")
         return True
 
-    def respond(self, operation: str, value: int) -> Dict[str, Any]:
+    def respond(self, operation: str, value: Any) -> Dict[str, Any]:
+        if operation == "members":
+            return {"done": [node.id for node in (self.registers.selfNode, *self.registers.otherNodes)]}
+        if operation in ("add", "remove"):
+            return self.change_members(operation, value)
         if operation == "read":
             return {"done": value in self.registers.values}
         if operation == "write":
@@ -176,7 +185,18 @@ class Session(socketserver.StreamRequestHandler):
         response = self.replicate(self.registers.catch_up)
         return {"done": list(self.registers.values)} if "done" in response else response
 
-    def replicate(self, command: Any, *arguments: int) -> Dict[str, Any]:
+    def change_members(self, operation: str, name: str) -> Dict[str, Any]:
+        registers, leader = self.registers, self.registers._getLeader()
+        if leader is None:  # the library would keep the request until there is one
+            return {"refused": REFUSED[FAIL_REASON.MISSING_LEADER]}
+        if operation == "remove" and name == leader.id == registers.selfNode.id:
+            self.is_leaving.set()
+            return {"refused": "the library does not remove its leader"}
+        return self.replicate(
+            registers.addNodeToCluster if operation == "add" else registers.removeNodeFromCluster, name
+        )
+
+    def replicate(self, command: Any, *arguments: Any) -> Dict[str, Any]:
         """Hand a command to the library, and wait until this server has applied it."""
         finished, reasons = threading.Event(), []
 
@@ -196,6 +216,14 @@ class Session(socketserver.StreamRequestHandler):
 class RegisterPort(socketserver.ThreadingTCPServer):
     allow_reuse_address = True
     daemon_threads = True
+
+
+def hand_over(registers: Registers) -> None:
+    """Called after each step, since the library only hands over to a server that has its whole journal."""
+    if not registers._isLeader():
+        Session.is_leaving.clear()
+    elif Session.is_leaving.is_set() and hasattr(registers, "transferLeadership"):  # since 0.3.16
+        registers.transferLeadership(callback=lambda _, reason: reason or Session.is_leaving.clear())
 
 
 def main() -> None:
@@ -221,6 +249,7 @@ def main() -> None:
     while not stop.is_set():
         try:
             registers.doTick(min(STEP_S, conf.appendEntriesPeriod))
+            hand_over(registers)
         except Exception:  # the library's own thread does the same
             logging.exception("a step failed")
             select.select([], [], [], STEP_S)  # a clock that is ahead would prolong `time.sleep`

@@ -6,10 +6,13 @@ What it claims.  Raft grants a term to at most one leader, and loses nothing tha
 after a random silence of up to `raft_max_timeout_s`, if it is connected to anybody; it tries to connect every
 `connection_retry_s`.  Two that campaign together may split the vote, but rarely four times in a row.  A leader without
 a quorum gives up after `leader_fallback_s`.
+
+Members change as the library's wiki says ("Dynamic membership change"): a server is added first, and then started.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import tomllib
 from collections.abc import Sequence
@@ -18,7 +21,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from onethrone.checker.schema import LookupTimes
+from onethrone.checker.schema import LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
 from onethrone.harness.systems import extra_options, pypi
@@ -38,10 +41,11 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
 from onethrone.harness.systems.timeouts import Timeout
-from onethrone.harness.workloads.json_lines import JsonLinesClients
+from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
 BOOT_S = 2.0
@@ -109,6 +113,7 @@ class PySyncObj:
 
     def __init__(self, settings: PySyncObjSettings, ensemble: Ensemble) -> None:
         self._settings = settings
+        self._ensemble = ensemble
         self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
@@ -155,12 +160,26 @@ class PySyncObj:
             data_dir="data",
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
+            membership=Reconfiguration(self._members, self._change, starts_first=False),
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )
 
     def releases(self) -> tuple[str, ...]:
         """Implements `Versioned`."""
         return pypi.list_releases(release.PROJECT)
+
+    def _members(self, server: ServerAccess) -> Members:
+        with self._session(server) as session:
+            names = session.call("members", 1, server.deadline_s)
+        return Members(tuple(host for host in self._nodes if self._identity(host) in names))
+
+    def _change(self, server: ServerAccess, step: MemberChange) -> None:
+        with self._session(server) as session:
+            session.call("remove" if step.action == "remove" else "add", self._identity(step.host), server.deadline_s)
+
+    def _session(self, server: ServerAccess) -> contextlib.closing[JsonLinesRegisters]:
+        with before_sending():
+            return contextlib.closing(JsonLinesRegisters(server.connect(self._settings.client_port), server.deadline_s))
 
     def _lookups(self) -> LookupTimes:
         """The library has caches of its own, on top of glibc."""
@@ -182,11 +201,12 @@ class PySyncObj:
         config = {
             "name": self._identity(host),
             "listen": f"{node.address}:{settings.peer_port}",
-            "peers": [self._identity(peer) for peer in self._nodes if peer != host],
+            "peers": [self._identity(peer) for peer in self._ensemble.members_for(host) if peer != host],
             "client_port": settings.client_port,
             "options": heartbeat
             | DNS_CACHES
             | {option: getattr(settings, name) for option, name in _TIMEOUTS.items()}
-            | settings.options,
+            | settings.options
+            | ({"dynamicMembershipChange": True} if self._ensemble.changes_members else {}),
         }
         return json.dumps(config, indent=1).encode()

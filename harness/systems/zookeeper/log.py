@@ -34,6 +34,10 @@ A leader's threads (`LearnerHandler-/address:port` and `Sender-/address:port`) o
 lines from a connection of the previous leadership, and a NEWLEADER whose epoch is not above every epoch that this
 server has led.  `Have quorum` comes from the leader's own thread, and always counts.
 
+Changes of membership.  When its own role or its leader changes, a server takes its next role without an election.  The
+line about that still has the phase of the old role, as in `leading - broadcast` before it has led at all.  So the first
+role after a logged end of the last one is in discovery, whatever its line says.
+
 Votes.  A server grants an epoch when it raises its accepted epoch to it.  It may acknowledge the same epoch again, even
 to another leader; that counts towards no quorum, but the log looks the same.  So `granted` needs an epoch above the one
 that is known to be on disk.  That one is known after each acceptance, and after `acceptedEpoch not found!`, which a
@@ -143,6 +147,8 @@ class ZooKeeperLog:
         voters = {node.sid for node in nodes.values() if node.host not in ensemble.observers}
         weights = {nodes[host].sid: weight for host, weight in ensemble.weights.items()}
         quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
+        if ensemble.changes_members:  # the log does not say who votes, so we leave it to the server to count
+            quorum = Quorum(())
         self._reader = ZooKeeperReader(nodes[host].sid, quorum, sid_by_address)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
@@ -175,6 +181,7 @@ class ZooKeeperReader:
         self._role: Role = "LOOKING"
         self._phase: str | None = "election"
         self._has_role = False
+        self._role_ended = False
         self._round = 0
         self._vote: dict[str, int] | None = None
         self._votes: dict[int, dict[str, Any]] = {}
@@ -266,7 +273,10 @@ class ZooKeeperReader:
         elif created := _NO_FILE.match(message):
             self._on_disk = int(created["epoch"])
         elif state := _PEER_STATE.match(message):
-            self._peer_state(ROLES[state["role"]], state["phase"] or "discovery")
+            if self._role_ended and "LOOKING" not in (self._role, ROLES[state["role"]]):
+                self._reconfigured(ROLES[state["role"]])
+            else:
+                self._peer_state(ROLES[state["role"]], state["phase"] or "discovery")
         elif self._role == "LOOKING" and message in ("FOLLOWING", "LEADING", "OBSERVING"):
             self._peer_state(ROLES[message.lower()], None)  # up to 3.5.9; later versions have logged it already
 
@@ -327,6 +337,7 @@ class ZooKeeperReader:
 
     def _class_leader(self, message: str, context: str) -> None:
         if message.startswith("Shutdown called. For the reason "):
+            self._role_ended = True
             reason = message.removeprefix("Shutdown called. For the reason ")
             if reason != "Forcing shutdown" or not self._reason:  # it follows an exception, which says more
                 self._reason = reason
@@ -342,10 +353,15 @@ class ZooKeeperReader:
 
     def _role_lost(self, message: str) -> None:
         self._reason = message
-        self._exception_follows = True
+        self._exception_follows = self._role_ended = True
+
+    def _reconfigured(self, role: Role) -> None:
+        self._looking()
+        self._peer_state(role, "discovery")
+        self._reason = "the members changed"
 
     def _looking(self) -> None:
-        self._has_role = True
+        self._has_role, self._role_ended = True, False
         if self._role == "LEADING":
             self._previous_epoch = max(self._previous_epoch, self._epoch or 0)
             self._learners_before, self._learners = self._learners, set()
@@ -525,8 +541,8 @@ _EXCEPTION = re.compile(r"(?:[\w$]+\.)+(?P<name>[\w$]*(?:Exception|Error))\b")
 _FRAME = re.compile(r"\s*at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
 _CAUSED_BY_FAULTS = re.compile(r"java\.(?:io|net|nio)\.|java\.lang\.InterruptedException|javax\.(?:net|management)\.")
 """Exceptions from lost connections, and the duplicate JMX registration that follows each of them."""
-_SHUTDOWN = "java.lang.Exception: shutdown "
-"""Old releases log a stack trace whenever a leader or a follower gives up its role."""
+_SHUTDOWN = ("java.lang.Exception: shutdown ", "java.lang.Exception: changes proposed in reconfig")
+"""Old releases log a stack trace whenever a server gives up its role, and all do when new members end that role."""
 
 
 @dataclass

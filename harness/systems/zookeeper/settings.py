@@ -7,7 +7,15 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from onethrone.harness.systems.interface import ClientSpec, Ensemble, Port, PromiseClaim, ServerPort, SystemSettings
+from onethrone.harness.systems.interface import (
+    ClientSpec,
+    Ensemble,
+    Node,
+    Port,
+    PromiseClaim,
+    ServerPort,
+    SystemSettings,
+)
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from onethrone.node.properties import escaped
@@ -82,6 +90,13 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
         )
 
 
+def server_line(settings: ZooKeeperSettings, node: Node, observes: bool, *, with_client: bool) -> str:
+    """A member's line in a configuration.  `reconfig` wants the address for clients in it."""
+    peers = f"{node.peer_name}:{settings.quorum_port}:{settings.election_port}"
+    client = f";{node.address if node.address.startswith('127.') else '0.0.0.0'}:{settings.client_port}"
+    return f"server.{node.sid}={peers}:{'observer' if observes else 'participant'}{client * with_client}"
+
+
 def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: Mapping[str, str]) -> bytes:
     """A server's `zoo.cfg`, with the keys of `extra`; section 7 of the protocol gives their meanings."""
     node = ensemble.nodes[host]
@@ -97,9 +112,10 @@ def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: M
     if node.address.startswith("127."):
         # Several servers share this host's ports, each on a loopback address of its own.
         lines.append(f"clientPortAddress={node.address}")
-    for other in sorted(ensemble.nodes.values(), key=lambda peer: peer.sid):
-        role = "observer" if other.host in ensemble.observers else "participant"
-        lines.append(f"server.{other.sid}={other.peer_name}:{settings.quorum_port}:{settings.election_port}:{role}")
+    observers = ensemble.joined[host].learners if host in ensemble.joined else ensemble.observers
+    for other in sorted(ensemble.members_for(host).values(), key=lambda peer: peer.sid):
+        observes = other.host in observers
+        lines.append(server_line(settings, other, observes, with_client=ensemble.changes_members))
     for number, group in enumerate(ensemble.groups, 1):
         lines.append(f"group.{number}={':'.join(map(str, ensemble.sids(group)))}")
     if ensemble.groups:

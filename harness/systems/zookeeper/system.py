@@ -28,7 +28,7 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
+from onethrone.harness.systems.zookeeper import attach, epoch_files, members, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.harness.systems.zookeeper.log_format import ZooKeeperFormat
 from onethrone.harness.systems.zookeeper.release import (
@@ -136,6 +136,9 @@ class ZooKeeper:
     def server(self, host: str) -> ServerSpec:
         sid, jars = self._ensemble.nodes[host].sid, release(self._jars).jars if self._jars else ()
         debian = [] if jars else [Program(DEBIAN[0], debian="zookeeper")]
+        changes = members.ZooKeeperMembers(self._settings, self._ensemble)
+        # `reconfig` cannot add to hierarchical quorums, and the log of an old release hides a leader's successor.
+        is_fixed = self._ensemble.groups or _WITHOUT_PHASES.match(self._version.get("version", ""))
         return ServerSpec(
             identity=str(sid),
             command=self._command(host, jars),
@@ -148,11 +151,13 @@ class ZooKeeper:
                 **{f"jars/{jar.name}": jar.read_bytes for jar in jars},
             },
             programs=[Program("java", debian="default-jre-headless"), *debian],
+            wrappers=[changes.join_wrapper(host)] if host in self._ensemble.joined else (),
             logs=("zoo.cfg", LOG),
             data_dir="data",
             hostname=self._ensemble.nodes[host].name,
             unsupported_faults={"step-down": "ZooKeeper has no way to ask its leader to step down"},
             events=self._events(),
+            membership=None if is_fixed else changes.reconfiguration(),
             status=partial(self._status, str(sid)),
             state_files=epoch_files.FILES,
             inspection=Inspection(txn_log.FOLDER, lambda folders: txn_log.DataFolders().errors(folders)),
@@ -179,6 +184,7 @@ class ZooKeeper:
             "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
             "maxClientCnxns": "0",
             **(_AS_STORE if self._ensemble.is_store else {}),
+            **(members.CONFIG if self._ensemble.changes_members else {}),
         }
         config = f"{self._options['config']}\n".encode() if "config" in self._options else b""
         return zoo_cfg(self._settings, self._ensemble, host, extra) + config  # the last value of a key counts

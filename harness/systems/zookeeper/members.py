@@ -1,0 +1,83 @@
+"""Lists and changes ZooKeeper's members ("ZooKeeper Dynamic Reconfiguration" in its manual).
+
+The model.  A step is an incremental `reconfig`, and a learner is an observer.  The four-letter word `conf` shows the
+configuration that a server has committed, while it serves.  Servers write each configuration into a file of their own,
+and rewrite `zoo.cfg` to name that file.
+
+The procedure: start the server with the members and itself in `zoo.cfg`, and add it.  Until then it follows without a
+vote.  So does a server that was removed, until it is stopped.  A leader that is removed names its successor.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+
+from onethrone.checker.schema import Members
+from onethrone.harness.systems import queries
+from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings, server_line
+from onethrone.harness.workloads.interface import OutcomeUnknown
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
+
+CONFIG = {
+    "reconfigEnabled": "true",
+    "standaloneEnabled": "false",  # or else it refuses to go below two voters
+    "skipACL": "yes",  # only a superuser may write the configuration's znode
+    "4lw.commands.whitelist": "srvr,conf",
+}
+"""What `zoo.cfg` needs in a run that changes members."""
+
+_SERVER = re.compile(r"^server\.(\d+)=.*:(participant|observer)\b", re.MULTILINE)
+_KEEP_OWN_LINE = """\
+file=$(sed -n 's/^dynamicConfigFile=//p' zoo.cfg)
+[ -z "$file" ] || grep -q "^${0%%=*}=" "$file" || printf '\\n%s\\n' "$0" >> "$file"
+exec "$@"
+"""
+
+
+class ZooKeeperMembers:
+    """The requests about members, to the servers' client port."""
+
+    def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
+        self._settings = settings
+        self._ensemble = ensemble
+
+    def reconfiguration(self) -> Reconfiguration:
+        return Reconfiguration(self.members, self.change, joins_as=("voter", "learner"))
+
+    def members(self, server: ServerAccess) -> Members:
+        response = queries.request(server.connect(self._settings.client_port), "conf", server.deadline_s)
+        if not re.search(r"^version=\w+", response, re.MULTILINE):  # the last line
+            raise OutcomeUnknown(f"it lists no members: {response.strip()[:80]}")
+        roles = {int(sid): role for sid, role in _SERVER.findall(response)}
+        voters, learners = (
+            tuple(host for host, node in self._ensemble.nodes.items() if roles.get(node.sid) == role)
+            for role in ("participant", "observer")
+        )
+        if server.host in learners:  # perhaps only because of `join_wrapper`
+            raise OutcomeUnknown("an observer's list does not count")
+        return Members(voters, learners)
+
+    def change(self, server: ServerAccess, step: MemberChange) -> None:
+        deadline, node = time.monotonic() + server.deadline_s, self._ensemble.nodes[step.host]
+        with before_sending():
+            client = ZooKeeperClient.connect(server.connect(self._settings.client_port), server.deadline_s)
+        with client:
+            left_s = max(0.0, deadline - time.monotonic())
+            if step.action == "remove":
+                client.reconfig(leaving=str(node.sid), deadline_s=left_s)
+            else:
+                client.reconfig(joining=self._line(step.host, step.action == "add-learner"), deadline_s=left_s)
+
+    def join_wrapper(self, host: str) -> tuple[str, ...]:
+        """Lets a server restart before it has been added, as an operator would.
+
+        It has by then stored the members without itself, and would exit with "My id 4 not in the peer list".  So it
+        gets its own line back, as an observer's, which changes no quorum.
+        """
+        return ("sh", "-c", _KEEP_OWN_LINE, self._line(host, observes=True))
+
+    def _line(self, host: str, observes: bool) -> str:
+        return server_line(self._settings, self._ensemble.nodes[host], observes, with_client=True)
