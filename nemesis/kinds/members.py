@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 from onethrone.nemesis import target_lists
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import MEMBERS
 from onethrone.nemesis.kinds.interface import (
     Effects,
@@ -88,7 +89,8 @@ class MemberKind(Kind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        return hosts[:1], {}
+        """A reference to a replacement means two hosts.  It is the member that leaves, and the other that joins."""
+        return tuple(sorted(hosts, key=lambda host: (host in view.servers) != self.removes)[:1]), {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"down": list(hosts[:1])}] if params.get("removed") == RETURNS else []
@@ -112,6 +114,9 @@ class MemberKind(Kind):
         change = f"replaced by {'an empty server on its host' if joins == leaves else joins}" if joins else "removed"
         return f"{leaves} is {'stopped and ' * (fate == RETURNS)}{change}{', and left running' * (fate == RUNNING)}"
 
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        return f"the voters are now {join_names(evidence['voters'])}"
+
 
 class AddMember(MemberKind):
     name = "add-member"
@@ -124,7 +129,7 @@ class AddMember(MemberKind):
     others = (FaultTemplate(name, SPARE),)
 
     def takes_spare(self, fault: Fault) -> bool:
-        return fault.targets == SPARE
+        return target_lists.names(fault.targets)[:1] == [SPARE]
 
     def check_params(self, fault: Fault) -> None:
         super().check_params(fault)
@@ -169,8 +174,9 @@ class ReplaceMember(MemberKind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        hosts, _ = super().aim(params, hosts, view, rng)
         if params.get("onto") == SAME or not hosts:
-            return hosts[:1], {}
+            return hosts, {}
         spares = [host for host in view.spares if host not in view.protected]
         return (hosts[0], spares[0]) if spares else (), {}
 
