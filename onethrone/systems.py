@@ -20,7 +20,7 @@ Example:
     ```
 """
 
-from onethrone.checker.schema import KnownLimit, LookupTimes
+from onethrone.checker.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
 from onethrone.harness.systems.containers import HealthCheck
@@ -59,6 +59,7 @@ from onethrone.harness.systems.log_formats import (
     Timestamp,
 )
 from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.systems.reports import (
@@ -115,6 +116,8 @@ __all__ = [
     "LogFormat",
     "LogParser",
     "LookupTimes",
+    "MemberChange",
+    "Members",
     "MessageReader",
     "Node",
     "OperationFailed",
@@ -126,11 +129,13 @@ __all__ = [
     "Program",
     "PromiseClaim",
     "PyPIArchive",
+    "Reconfiguration",
     "Record",
     "RegisterClient",
     "ReportedError",
     "Role",
     "RunningServer",
+    "ServerAccess",
     "ServerNames",
     "ServerPort",
     "ServerReport",

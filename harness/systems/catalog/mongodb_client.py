@@ -3,6 +3,7 @@
 python3 client.py serve W CONCERN PREFERENCE    answer "write 7", "read 7" and "read_all", line by line
 python3 client.py initiate TIMEOUT_S MEMBER...  create the replica set
 python3 client.py step_down                     ask this server to stop being the primary
+python3 client.py reconfigure ACTION MEMBER     add, add_learner, promote or remove one member
 """
 
 import sys
@@ -10,6 +11,10 @@ import time
 
 from pymongo import MongoClient, WriteConcern
 from pymongo.errors import PyMongoError
+
+REFUSED = 3
+REFUSALS = ("ConfigurationInProgress", "NewReplicaSetConfigurationIncompatible", "NodeNotFound")
+"""The errors of `replSetReconfig` that come before it stores the new configuration."""
 
 
 def connect(member: str) -> MongoClient:
@@ -76,6 +81,33 @@ def step_down() -> None:
     """The server stays out of elections for 3 s.  The usual 60 s could leave a majority without a candidate."""
     response = server.admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
     print(response.get("codeName", "ok"))  # it refuses if it is not the primary, or if no secondary catches up
+
+
+def reconfigure(action: str, host: str) -> None:
+    """Like `rs.add` and `rs.remove` of the shell.  It is safe to repeat."""
+    if not server.admin.command("hello")["isWritablePrimary"]:
+        refuse("not the primary")
+    config = server.admin.command("replSetGetConfig")["config"]
+    old = {member["host"]: member for member in config["members"]}
+    new = {name: member for name, member in old.items() if name != host or action != "remove"}
+    if action != "remove":
+        votes = int(action != "add_learner")
+        unused_id = max(member["_id"] for member in old.values()) + 1
+        new[host] = {"_id": unused_id, "host": host, **old.get(host, {}), "votes": votes, "priority": votes}
+    if action == "promote":
+        members = server.admin.command("replSetGetStatus")["members"]
+        if not any(member["name"] == host and member["stateStr"] == "SECONDARY" for member in members):
+            refuse(f"{host} is not a secondary yet")
+    if new != old:
+        config.update(members=list(new.values()), version=config["version"] + 1)
+        response = server.admin.command("replSetReconfig", config, check=False)
+        if not response["ok"]:
+            (refuse if response["codeName"] in REFUSALS else sys.exit)(response["errmsg"])
+
+
+def refuse(reason: str) -> None:
+    print(reason, file=sys.stderr)
+    sys.exit(REFUSED)
 
 
 if __name__ == "__main__":

@@ -63,7 +63,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "files"),
+    *("name", "boot_s", "settings", "shortest_timeouts", "files", "membership"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -177,6 +177,11 @@ class ComposeSystem(TomlSystem):
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
         """Raises UsageError unless there is one host for each member."""
         members = members_of(file, project)
+        if ensemble.spares:
+            raise UsageError(
+                f"{Path(file.compose).name} has no service for a server that joins on a spare host",
+                remedy="Describe the system in a file with `start` and [membership] (docs/system-files.md).",
+            )
         if ensemble.nodes and len(ensemble.nodes) != len(members):
             raise UsageError(
                 f"{Path(file.compose).name} has {len(members)} members ({join_names(members)}), and each needs one "
@@ -191,7 +196,6 @@ class ComposeSystem(TomlSystem):
         super().__init__(file, ensemble)
         self._assumed = file.assumed or AssumedTable()
         self._format = registry.log_format(file.system) if file.system else None
-        self._ensemble = Ensemble(ensemble.nodes)
 
     def _built_in(self, host: str = "") -> System | None:
         """The system in Python that the members are, with their timeouts, and with the port of one of them."""
@@ -203,7 +207,7 @@ class ComposeSystem(TomlSystem):
         values = assumed.settings | ({"client_port": port} if port else {})
         settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
         toml.refuse(self._file.name, problems or toml.out_of_range(settings, "assumed.settings"))
-        return registry.create(name, settings, self._ensemble)
+        return registry.create(name, settings, Ensemble(self._nodes))
 
     # ---- the profile -------------------------------------------------------------------------------------------------
 

@@ -86,11 +86,16 @@ class ServerNames:
 
     def resolve(self, name: str, speaker: str) -> str | None:
         """The id of the server that the one on the host `speaker` means by a name.  None if that is not known."""
+        host = self.host_of(name, speaker)
+        return host and self.identity(host)
+
+    def host_of(self, name: str, speaker: str) -> str | None:
+        """Like `resolve`, but returns the server's host."""
         if self._means_self(name):
-            return self.identity(speaker)
+            return speaker
         for test in self._tests(name):
             if hosts := list(filter(test, self._nodes)):
-                return self.identity(hosts[0]) if len(hosts) == 1 else None
+                return hosts[0] if len(hosts) == 1 else None
         return None
 
     def _tests(self, name: str) -> Iterator[Callable[[str], bool]]:

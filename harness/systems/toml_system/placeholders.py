@@ -46,6 +46,8 @@ BUILT_IN = (
     "value",
 )
 """The placeholders that every file has."""
+OF_MEMBER = {f"member_{name}": name for name in ("host", "sid", "index", "address", "dns_name", "id")}
+"""The placeholders of the server that joins or leaves, each with the one whose value it has on that server's host."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
 _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
@@ -142,11 +144,11 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
 
     They are not errors, because awk, jq and Python use the same notation.
     """
-    known = [*settings, *BUILT_IN]
+    known = [*settings, *BUILT_IN, *OF_MEMBER]
     for path, text in _texts(document, ()):
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)
-            if close or name == "version" or path == ("start",):
+            if close or name == "version" or path in (("start",), ("membership", "start")):
                 hint = f"did you mean {{{close[0]}}}?" if close else "is it missing from [settings]?"
                 message = f"{{{name}}} is not a placeholder, and stays as it is ({hint} If not, write {{ {name} }})"
                 yield Problem(".".join(path[:-1]), path[-1], message)

@@ -30,7 +30,7 @@ from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
-from onethrone.harness.systems.toml_system import claims, images, patterns, placeholders, programs, sources
+from onethrone.harness.systems.toml_system import claims, images, membership, patterns, placeholders, programs, sources
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
@@ -155,6 +155,9 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
 
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
+    if isinstance(document.get("members"), dict):
+        problems.append(Problem("", "members", "the commands that change the members belong in the table [membership]"))
+        document = {key: value for key, value in document.items() if key != "members"}
     for name in ("patterns", "poll", "stored", "imports"):
         if isinstance(table := document.get(name), dict):
             if isinstance(symptoms := table.get("symptoms"), dict):
@@ -203,6 +206,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield from out_of_range(system.assumed, "assumed")
     if system.clients is not None:
         yield from _client_problems(system.clients)
+    if system.membership is not None:
+        yield from membership.problems(system.membership)
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
@@ -211,7 +216,8 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
-    yield from null_characters({"": system, "poll": system.poll, "stored": system.stored, "clients": system.clients})
+    tables = {name: getattr(system, name) for name in ("poll", "stored", "clients", "membership")}
+    yield from null_characters({"": system, **tables})
     yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
     for table in system.exits:
@@ -228,7 +234,7 @@ def _start_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Pr
     yield from images.problems(system.programs, system.log_files)
     if "compose" in document:
         yield from _compose_problems(system, document)
-    elif key := next((key for key in ("members", "system", "assumed") if key in document), ""):
+    elif key := next((key for key in ("members", "system", "assumed") if getattr(system, key)), ""):
         yield Problem("", key, 'needs a Compose file, as in compose = "compose.yaml"')
     elif "start" not in document and not images.image_of(system.programs):
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
@@ -241,6 +247,8 @@ def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
         yield Problem("", "compose", "needs the path of a Compose file, which ends in .yaml or .yml")
     for key in document.keys() & {"start", "user", "data_dir"}:
         yield Problem("", key, "has no effect beside compose, which says how a server runs; remove it")
+    if system.membership and system.membership.start:
+        yield Problem("membership", "start", "has no effect beside compose, which says how a server runs; remove it")
     if len(set(system.members)) < len(system.members):
         yield Problem("", "members", "names a service twice")
     if system.init and not system.members:

@@ -1,6 +1,6 @@
 """Runs one command of a TOML system beside its server, when the harness asks.  Standard library only, Python 3.9.
 
-    python3 steps_on_host.py commands.json STEP SECONDS
+    python3 steps_on_host.py commands.json STEP SECONDS [COMMAND]
 
 A cluster is initialized in three rounds.  In each round the hosts take turns, and each step reads the output of the
 step before it:
@@ -10,7 +10,8 @@ step before it:
     initialized    from now on the server counts as started, so no promise is judged on the time that this took
 
 `init` and `join` are retried for SECONDS.  A step that fails says why on standard error, and exits with 1.  The step
-`step_down` is the fault of that name.
+`step_down` is the fault of that name.  The step `run` runs COMMAND once, to list or change the members.  It prints the
+output, and exits with REFUSED if the command does.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING or __package__:
@@ -44,10 +46,18 @@ TAIL_BYTES = 1 << 20
 """How much of a file is searched for the last words of a command."""
 NOT_RUN = (126, 127)
 """The shell's exit codes for a command that it cannot find or execute."""
+REFUSED = 3
+"""As in `harness.systems.members`."""
 
 
 class StepFailed(Exception):
     """The message says why, for the user."""
+
+    exit_code = 1
+
+
+class Refused(StepFailed):
+    exit_code = REFUSED
 
 
 class Attempt(NamedTuple):
@@ -58,11 +68,16 @@ class Attempt(NamedTuple):
     quoted: str
     """The end of what it printed."""
 
+    @property
+    def failure(self) -> str:
+        ended = "it did not end" if self.code is None else f"exit code {self.code}"
+        return f"({ended}): {self.quoted or 'it printed nothing'}"
 
-def attempt(commands: Commands, key: str, deadline: float) -> Attempt:
+
+def attempt(commands: Commands, command: str, deadline: float) -> Attempt:
     """Run a command until it ends, the deadline passes or the server exits."""
     argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}"]
-    argv += commands.shell(commands.config[key])
+    argv += commands.shell(command)
     with tempfile.TemporaryFile(dir=commands.base) as stdout, tempfile.TemporaryFile(dir=commands.base) as stderr:
         for file in (stdout, stderr):
             commands.chown(file.fileno())  # a command may open /dev/stderr again
@@ -97,13 +112,12 @@ def retry(commands: Commands, key: str, within_s: float) -> bytes:
     """Run a command until it succeeds, and return its standard output.  Raises StepFailed."""
     deadline, failure = time.monotonic() + within_s, ""
     while True:
-        last = attempt(commands, key, deadline)
+        last = attempt(commands, commands.config[key], deadline)
         if last.code == 0:
             return last.stdout
         check_server(commands)
         if last.code is not None or not failure or last.quoted not in failure:  # the deadline cuts the last one short
-            ended = "it did not end" if last.code is None else f"exit code {last.code}"
-            failure = f"({ended}): {last.quoted or 'it printed nothing'}"
+            failure = last.failure
         if time.monotonic() + RETRY_S >= deadline:
             raise StepFailed(f"`{key}` did not succeed within {within_s:g} s {failure}")
         time.sleep(RETRY_S)
@@ -146,24 +160,39 @@ def initialized(commands: Commands, within_s: float) -> None:
 
 def step_down(commands: Commands, within_s: float) -> None:
     """Most servers refuse the request unless they lead.  So a failure is an answer, unless the command did not run."""
-    last = attempt(commands, "step_down", time.monotonic() + within_s)
+    last = attempt(commands, commands.config["step_down"], time.monotonic() + within_s)
     if last.code in NOT_RUN:
         raise StepFailed(f"`step_down` cannot be run: {last.quoted}")
     print(f"exit code {last.code}: {last.quoted}" if last.code else last.quoted)
 
 
-STEPS = {step.__name__: step for step in (ready, init, join, initialized, step_down)}
+def run(commands: Commands, within_s: float, command: str) -> None:
+    if not commands.server_runs():
+        raise Refused("the server is not running")
+    last = attempt(commands, command, time.monotonic() + within_s)
+    if last.code == REFUSED:
+        raise Refused(last.quoted or "refused")
+    if last.code != 0:
+        raise StepFailed(f"the command failed {last.failure}")
+    if len(last.stdout) > OUTPUT_MAX:
+        raise StepFailed(f"the command printed more than {OUTPUT_MAX >> 10} KB")
+    sys.stdout.buffer.write(last.stdout)
 
 
-def main(config_path: str, step: str, within_s: str) -> int:
+STEPS: dict[str, Callable[..., None]] = {
+    step.__name__: step for step in (ready, init, join, initialized, step_down, run)
+}
+
+
+def main(config_path: str, step: str, within_s: str, *command: str) -> int:
     try:
-        STEPS[step](Commands(config_path), float(within_s))
+        STEPS[step](Commands(config_path), float(within_s), *command)
     except KeyError as error:
         print(f"commands run as a user that this host does not have: {error}", file=sys.stderr)
         return 1
     except (StepFailed, OSError) as error:
         print(error, file=sys.stderr)
-        return 1
+        return getattr(error, "exit_code", 1)
     return 0
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
@@ -34,6 +34,7 @@ from onethrone.harness.systems.interface import (
     SystemSettings,
     Timing,
 )
+from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.toml_system import (
@@ -46,6 +47,7 @@ from onethrone.harness.systems.toml_system import (
 )
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
+from onethrone.harness.systems.toml_system.membership import KEYS, MemberCommands
 from onethrone.harness.systems.toml_system.names import ServerNames
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
@@ -146,11 +148,11 @@ class TomlSystem:
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
         self._file = file
+        self._ensemble = ensemble
         self._nodes = ensemble.nodes
         self._uses_names = uses_names(file)
         configured = {
-            host: [_identity(file, self._nodes, host), *(fill(alias, self._values(host)) for alias in file.aliases)]
-            for host in self._nodes
+            host: [fill(name, self._values(host)) for name in ("{id}", *file.aliases)] for host in self._nodes
         }
         self.names = self._create_names(self._nodes, configured, ensemble.found_names, ensemble.owners)
 
@@ -206,7 +208,7 @@ class TomlSystem:
         return replace(server, poller=self._poller._server(host)) if is_polled else server
 
     def _server(self, host: str) -> ServerSpec:
-        file, values, directory = self._file, self._values(host), self._nodes[host].directory
+        file, values, directory = self._file_on(host), self._values(host), self._nodes[host].directory
         argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
         container, folder = self._container(host), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
         data_dir = self._data_dir(host) and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, self._data_dir(host)))
@@ -240,9 +242,25 @@ class TomlSystem:
             events=filled_events(file.events, values),
             init=partial(self._init_commands, host) if file.init else None,
             step_down=self._step(host, "step_down", STEP_DOWN_S) if file.step_down else (),
+            membership=self._membership(),
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
         )
+
+    def _file_on(self, host: str) -> SystemFile:
+        """The file as it applies to a host.  A server that joins finds a cluster, so it does not help to make one."""
+        file = self._file
+        if file.membership is None or host not in (*self._ensemble.spares, *self._ensemble.joined):
+            return file
+        return msgspec.structs.replace(file, start=file.membership.start or file.start, init="", join="")
+
+    def _membership(self) -> Reconfiguration | None:
+        def argv(host: str, command: str, within_s: float) -> list[str]:
+            return [*self._step(host, "run", within_s), command]
+
+        if self._attached or self._file.membership is None:
+            return None
+        return MemberCommands(self._file.membership, self.names, self._values, argv).reconfiguration()
 
     def _container(self, host: str) -> Container | None:
         """The container of a host's server.  It runs `start`, or its own command if that is empty."""
@@ -307,7 +325,7 @@ class TomlSystem:
 
     def _configuration(self, host: str) -> dict[str, Any]:
         """What our programs on a host need to know."""
-        file, values = self._file, self._values(host)
+        file, values = self._file_on(host), self._values(host)
         address = self._nodes[host].client_address
         return {
             "user": file.user or "nobody",
@@ -335,12 +353,14 @@ class TomlSystem:
     def _shell_commands(self, host: str) -> dict[str, str]:
         """The file's commands for a host, by their keys.  An unknown address is `<n1>`."""
         nodes = {name: replace(node, address=node.address or f"<{name}>") for name, node in self._nodes.items()}
-        file, values = self._file, _placeholders(self._file, nodes, host)
+        file, values = self._file_on(host), _placeholders(self._file, nodes, host, self._ensemble.members_for(host))
         commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
         del commands["join" if host == next(iter(nodes)) else "init"]
         commands |= {"[poll] command": file.poll.command, "[stored] command": file.stored.command}
         for key in ("command", *clients_on_host.OPERATIONS) if file.clients else ():
             commands[f"[clients] {key}"] = getattr(file.clients, key)
+        for key in ("list", *KEYS.values()) if self._membership() else ():
+            commands[f"[membership] {key}"] = getattr(file.membership, key)
         return {key: fill(command, values).strip() for key, command in commands.items() if command}
 
     def _init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
@@ -351,18 +371,23 @@ class TomlSystem:
         directory = self._nodes[host].directory
         return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
-    def _values(self, host: str) -> dict[str, str]:
-        return _placeholders(self._file, self._nodes, host)
+    def _values(self, host: str, members: Collection[str] = ()) -> dict[str, str]:
+        """The values of a host's placeholders.  The default `members` are those that its server starts with."""
+        values = _placeholders(self._file, self._nodes, host, members or self._ensemble.members_for(host))
+        if host in self._ensemble.joined:  # server 1 may have left, or be the one that joins
+            others = (node for name, node in self._ensemble.members_for(host).items() if name != host)
+            values["first"] = next(others, self._nodes[host]).address
+        return values
 
 
-def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str) -> dict[str, str]:
-    """The values of the placeholders on this host."""
-    values = {name: _node_values(nodes, name) | {"id": _identity(file, nodes, name)} for name in nodes}
-    return file.peers.values_on(host, values)
+def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str, members: Collection[str]) -> dict[str, str]:
+    """The values of the placeholders on this host, which need not be one of the `members`."""
 
+    def own(name: str) -> dict[str, str]:
+        values = _node_values(nodes, name)
+        return values | {"id": fill(file.id, values), "count": str(len(members))}
 
-def _identity(file: SystemFile, nodes: Mapping[str, Node], host: str) -> str:
-    return fill(file.id, _node_values(nodes, host))
+    return own(host) | file.peers.values_on(host, {name: own(name) for name in nodes if name in members})
 
 
 def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:

@@ -20,7 +20,7 @@ convergence = "10s"
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
 from msgspec import Meta
@@ -49,10 +49,11 @@ class PeersTable(msgspec.Struct, frozen=True):
     separator: str = ","
 
     def values_on(self, host: str, by_host: Mapping[str, dict[str, str]]) -> dict[str, str]:
-        """The values of the placeholders on a host: its own in `by_host`, and those two."""
+        """The values of the placeholders on a host: its own in `by_host` if it is there, and those two."""
         peers = {name: fill(self.format, values) for name, values in by_host.items()}
         others = (peer for name, peer in peers.items() if name != host)
-        return by_host[host] | {"peers": self.separator.join(peers.values()), "others": self.separator.join(others)}
+        lists = {"peers": self.separator.join(peers.values()), "others": self.separator.join(others)}
+        return by_host.get(host, {}) | lists
 
 
 class PatternsTable(msgspec.Struct, frozen=True):
@@ -133,6 +134,23 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """Exit codes that mean the server refused, and did nothing.  Other failures have an unknown outcome."""
     port: Port = 7099
     """A free port on each host's loopback address, through which the controller requests these commands."""
+
+
+class MembershipTable(msgspec.Struct, frozen=True):
+    """The commands that list and change the members (`membership`).  The other keys are those of `Reconfiguration`."""
+
+    list: str = ""
+    add: str = ""
+    remove: str = ""
+    add_learner: str = ""
+    promote: str = ""
+    start: str = ""
+    """Runs a server that has joined, in place of the file's `start`."""
+    starts_first: bool = True
+    replacement: Literal["add-first", "remove-first"] = "add-first"
+    same_host: bool = True
+    removes_leader: bool = True
+    settle_s: Annotated[float, Meta(ge=0, le=3600)] = 0.0
 
 
 class AsStoreTable(msgspec.Struct, frozen=True):
@@ -270,6 +288,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     exits: tuple[ExitTable, ...] = ()
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
+    membership: MembershipTable | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 

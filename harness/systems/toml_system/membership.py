@@ -1,0 +1,120 @@
+"""The table `[membership]` of a TOML system: commands that list and change the members.
+
+    [membership]
+    list = "thingctl members"                           # prints "n1 n2 n3 n4 learner"
+    add = "thingctl add {member_id} {member_address}"
+    remove = "thingctl remove {member_id}"
+
+The rules:
+
+1.  A command runs beside the server that the harness asks.  `{member_id}` and the like describe the server that joins
+    or leaves, and `{peers}` are the members after the step.
+2.  A step that exits with 0 was accepted, and one that exits with `REFUSED` was refused.  Any other outcome is unknown.
+3.  `list` prints names of servers, with the word `learner` after each one that does not vote.  An empty list, or one
+    with an unknown name, is no answer: a member that we overlook would count as removed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from onethrone.checker.schema import Members
+from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
+from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.placeholders import OF_MEMBER, fill
+from onethrone.harness.systems.toml_system.tables import MembershipTable
+from onethrone.harness.workloads.interface import OutcomeUnknown
+
+KEYS = {"add-voter": "add", "add-learner": "add_learner", "promote": "promote", "remove": "remove"}
+"""The key of the command for each action."""
+LEARNER = "learner"
+
+_TRANSIT_S = 0.5
+"""Seconds of the deadline that are left for reporting why a command did not end."""
+_NAME = re.compile(r"""[^\s,"']+""")
+
+
+def problems(table: MembershipTable) -> Iterator[Problem]:
+    yield from out_of_range(table, "membership")
+    for key, is_given, what in (
+        ("list", table.list, "prints the members as this server knows them"),
+        ("add", table.add or table.add_learner, 'adds {member_id}; if a server joins by itself, write add = "true"'),
+        ("remove", table.remove, "removes {member_id}"),
+        ("promote", table.promote or not table.add_learner, "makes a voter of the learner that add_learner has added"),
+        ("add_learner", table.add_learner or not table.promote, "adds the learner that promote makes a voter"),
+    ):
+        if not is_given:
+            yield Problem("membership", key, f"is missing: the command that {what}")
+    for key in ("list", "start"):
+        if name := next((name for name in OF_MEMBER if f"{{{name}}}" in getattr(table, key)), ""):
+            yield Problem("membership", key, f"{{{name}}} has a value only in {', '.join(KEYS.values())}")
+    if table.remove and not any(f"{{{name}}}" in table.remove for name in (*OF_MEMBER, "peers", "others")):
+        message = "needs {member_id} or the like, for the server that leaves; {id} is the one that runs the command"
+        yield Problem("membership", "remove", message)
+
+
+@dataclass(frozen=True)
+class MemberCommands:
+    """Runs the commands of the table.
+
+    Attributes:
+        values: Takes a host and some members, and returns the values of that host's placeholders among them.
+        argv: Takes a host, a shell command and its deadline in seconds, and returns what runs it there.
+    """
+
+    table: MembershipTable
+    names: ServerNames
+    values: Callable[[str, Sequence[str]], Mapping[str, str]]
+    argv: Callable[[str, str, float], Sequence[str]]
+
+    def reconfiguration(self) -> Reconfiguration:
+        table = self.table
+        roles: dict[Literal["voter", "learner"], str] = {"voter": table.add, "learner": table.add_learner}
+        return Reconfiguration(
+            self._members,
+            self._change,
+            joins_as=tuple(role for role, command in roles.items() if command),
+            starts_first=table.starts_first,
+            replacement=table.replacement,
+            same_host=table.same_host,
+            removes_leader=table.removes_leader,
+            settle_s=table.settle_s,
+        )
+
+    def _run(self, server: ServerAccess, command: str) -> str:
+        return server.run(self.argv(server.host, command, max(server.deadline_s - _TRANSIT_S, server.deadline_s / 2)))
+
+    def _members(self, server: ServerAccess) -> Members:
+        output = self._run(server, fill(self.table.list, self.values(server.host, ())))
+        return parse_members(output, lambda name: self.names.host_of(name, server.host))
+
+    def _change(self, server: ServerAccess, step: MemberChange) -> None:
+        others = [host for host in (*step.members.voters, *step.members.learners) if host != step.host]
+        members = others if step.action == "remove" else [*others, step.host]
+        subject = self.values(step.host, members)
+        values = {**self.values(server.host, members), **{name: subject[own] for name, own in OF_MEMBER.items()}}
+        self._run(server, fill(getattr(self.table, KEYS[step.action]), values))
+
+
+def parse_members(output: str, host_of: Callable[[str], str | None]) -> Members:
+    """Rule 3.  Raises OutcomeUnknown.
+
+    >>> parse_members("b, a\\nc learner\\n", {"a": "n1", "b": "n2", "c": "n3"}.get)
+    Members(voters=('n1', 'n2'), learners=('n3',))
+    """
+    words = _NAME.findall(output)
+    voters: set[str] = set()
+    learners: set[str] = set()
+    for name, next_word in zip(words, [*words[1:], ""], strict=False):
+        if name == LEARNER:
+            continue
+        if (host := host_of(name)) is None:
+            raise OutcomeUnknown(f"`list` printed {name[:80]!r}, which is the name of no server; see `aliases`")
+        (learners if next_word == LEARNER else voters).add(host)
+    if not voters:
+        raise OutcomeUnknown("`list` printed no voter")
+    return Members(tuple(sorted(voters)), tuple(sorted(learners - voters)))
