@@ -394,13 +394,15 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
         hosts, grudge = KINDS[fault.kind].aim(fault.params, hosts, view, rng)
         return ResolvedFault(fault, hosts, hosts, reason, grudge)
-    if fault.targets and fault.targets not in targets.TARGETS and not hosts:
+    if fault.targets and not hosts and (fault.targets not in targets.TARGETS or fault.targets in targets.NO_MEMBERS):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    links = grudges.links(
-        fault.shape, hosts if names_both_ends else _within_shape(fault.shape, view, hosts), hosts, rng
-    )
-    return ResolvedFault(fault, tuple(server for server in view.servers if server in links), hosts, reason, links)
+    if fault.shape == "halves" and view.hosts != view.servers:  # of the members; all others are with the larger half
+        links = grudges.links("split", view.hosts, tuple(rng.sample(view.servers, len(view.servers) // 2)), rng)
+    else:
+        within = hosts if names_both_ends else _within_shape(fault.shape, view, hosts)
+        links = grudges.links(fault.shape, within, hosts, rng)
+    return ResolvedFault(fault, tuple(server for server in view.hosts if server in links), hosts, reason, links)
 
 
 def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]:
@@ -409,13 +411,19 @@ def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]
 
 
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
-    """The servers whose links a shape may hit.  With a lease, the links that matter are those to the store."""
+    """The servers whose links a shape may hit.  With a lease, the links that matter are those to the store.
+
+    A server that is cut off is cut off from spares and removed servers, too.  Else one that joins would bridge the cut.
+    """
     stores = tuple(server for server in view.servers if server not in view.candidates)
     if shape == "majorities-ring" and len(stores) >= 3:
         return stores
-    with_stores = tuple(server for server in view.servers if server in chosen or server in stores)
+    with_stores = tuple(server for server in view.hosts if server in chosen or server in stores)
     single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1
-    return with_stores if single_link or shape == grudges.FROM_STORE else view.servers
+    if single_link or shape == grudges.FROM_STORE:
+        return with_stores
+    cuts_off = shape in grudges.AIMED or shape == "shatter"
+    return tuple(server for server in view.hosts if cuts_off or server in view.servers or server in chosen)
 
 
 _register_all()

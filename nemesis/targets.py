@@ -16,6 +16,7 @@ The rules:
     quorum mean the store.  `role_of` says which.
 6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`).  These two
     never fall back, and rule 3 does not apply to them.
+7.  A role means the members of that instant.  Only `spare`, `removed`, host names and references reach other hosts.
 
 Example: n3 leads, and n1 led before it:
 
@@ -38,7 +39,10 @@ from onethrone.nemesis import target_lists
 class ClusterView(msgspec.Struct, frozen=True):
     """What the controller knows of the ensemble when a fault starts.
 
-    `servers` are all host names in the order of their sids.  `leader` is the established leader (the latest epoch's,
+    `servers` are the members' host names, in the order of their sids.  One that is joining is among them.  `spares` have
+    never been members, and `removed` are no longer, first the one that left last.
+
+    `leader` is the established leader (the latest epoch's,
     if two say so), `elected` the server that most recently won a vote, established or not, `previous_leaders` those who
     were established before, the latest first.  `observers` never count for a majority.  `broken` are held by faults
     that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
@@ -71,6 +75,11 @@ class ClusterView(msgspec.Struct, frozen=True):
     removed: tuple[str, ...] = ()
 
     @property
+    def hosts(self) -> tuple[str, ...]:
+        """All hosts, members first."""
+        return self.servers + self.removed + self.spares
+
+    @property
     def holder(self) -> str | None:
         """The candidate that is taken to hold the lease: the last one to begin acting."""
         return next(iter(self.acting), None)
@@ -88,7 +97,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 
 REPORTER = "reporter"
-SPARE, REMOVED = "spare", "removed"
+NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
 ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
@@ -162,7 +171,7 @@ def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
         excluded = {host for name in term.excluded for host in _pick_name(name, view, set(), rng).hosts}
         excluded.update(hosts)
         if term.preferred and (preferred := _preferred(term, view, excluded, rng)):
-            excluded = set(view.servers) - preferred
+            excluded = set(view.hosts) - preferred
         chosen = _pick_name(term.name, view, excluded, rng)
         hosts += chosen.hosts
         reasons.append(term._replace(name=chosen.reason))
@@ -194,7 +203,7 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
     """The servers of a host name or a reference."""
     reference = target_lists.reference_of(name)
     if reference is None:
-        return tuple(server for server in view.servers if server == target_lists.host_of(name))
+        return tuple(server for server in view.hosts if server == target_lists.host_of(name))
     hosts = view.aimed.get(reference.fault, ())
     return hosts[reference.position - 1 : reference.position] if reference.position else hosts
 
@@ -210,8 +219,8 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
     """The servers among which a target chooses."""
     if target and target not in TARGETS:
         hosts = {host for term in target_lists.parse(target) for host in _possible(term.name, view)}
-        return [server for server in view.servers if server in hosts]
-    if target in (SPARE, REMOVED):
+        return [server for server in view.hosts if server in hosts]
+    if target in NO_MEMBERS:
         return list(view.spares if target == SPARE else view.removed)
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]

@@ -20,7 +20,7 @@ from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import attach, custom, latency, speedup
 from onethrone.harness.plan.hosts import address_problems, host_spec
-from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
+from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
@@ -60,7 +60,7 @@ def problems(plan: Plan) -> list[Problem]:
     result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
     result += conformance.limit_problems(plan.known_limits)
     try:
-        names = host_names(plan)
+        members, names = host_names(plan), all_hosts(plan)
     except UsageError as error:
         result.append(Problem("hosts", "", joined(". ", [error.texts["message"], error.texts["remedy"]])))
         plan = plan.replace(hosts=HostsPlan(simulated=MIN_PARTICIPANTS))  # for what does not depend on the hosts
@@ -72,7 +72,7 @@ def problems(plan: Plan) -> list[Problem]:
         result += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in unknown]
         result += [
             Problem("ensemble" if key else "", key, message)
-            for key, message in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
+            for key, message in voter_problems(members, ensemble.observers, ensemble.groups, ensemble.weights)
             if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
     result += [*_attach_problems(plan), *_compose_problems(plan)]
@@ -221,16 +221,25 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
 
 def _server_problems(system: System, plan: Plan) -> list[Problem]:
     """The plan's kinds of fault that the servers cannot have.  Raises UsageError for a broken plug-in."""
-    conformance.check_servers(system, host_names(plan))
+    conformance.check_servers(system, all_hosts(plan))
     services.check({host: system.server(host) for host in host_names(plan)}, system.profile().services)
     refused = in_every_role(system, {host: system.server(host).unsupported_faults for host in host_names(plan)})
     return [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
+
+
+def has_changing_members(plan: Plan, system: System) -> bool:
+    """Whether servers can join and leave in a run of this plan."""
+    if plan.attach.enabled or plan.hosts.simulated or system.profile().candidates:
+        return False
+    return all(system.server(host).membership for host in host_names(plan))
 
 
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     profile, bug = system.profile(), plan.ensemble.bug
     result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan)]
+    if plan.hosts.spares and not has_changing_members(plan, system):
+        result.append(Problem("hosts", "spares", f"the members of {profile.name} cannot change, so none could join"))
     if plan.ensemble.observers and not profile.features.observers:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.features.groups:

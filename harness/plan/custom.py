@@ -83,7 +83,12 @@ def workload_reference(workload: Callable[[], Client] | str | None) -> str | Non
     return None if workload == DEFAULT_WORKLOAD else _reference(workload, "workload")
 
 
-def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: CustomOperations) -> CustomWorkload:
+def workload_of(
+    plan: Plan,
+    endpoints: Mapping[str, Endpoint],
+    operations: CustomOperations,
+    is_member: Callable[[str], bool] = lambda _: True,
+) -> CustomWorkload:
     """The plan's custom workload, not yet started.  Raises UsageError."""
     table = plan.workload
     return CustomWorkload(
@@ -94,6 +99,7 @@ def workload_of(plan: Plan, endpoints: Mapping[str, Endpoint], operations: Custo
         workers=table.workers,
         rate_per_s=table.rate_per_s or GENTLE_RATE_PER_S,
         deadline_s=table.deadline_s or 2.0,
+        is_member=is_member,
     )
 
 

@@ -2,6 +2,7 @@
 
 [hosts]
 make = "lab:5"                                     # made for the run, as `--hosts lab:5`
+spares = 2                                         # n6 and n7 are made too, for servers that join
 
 [hosts]
 names = ["n1", "n2", "n3"]                         # hosts that exist
@@ -19,7 +20,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import ClassVar
+from dataclasses import replace
+from typing import Annotated, ClassVar
 
 import msgspec
 
@@ -44,6 +46,9 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     simulated: int = 0
     """The number of servers, in the plan that a simulated run saves.  On hosts, that plan gets a lab of this size."""
     names: tuple[str, ...] = ()
+    spares: Annotated[int, msgspec.Meta(ge=0, le=HOSTS_MAX)] | None = None
+    """The least number of hosts that are no members at the start.  They are made besides those of `make`, or they are
+    the last of `names`.  A run raises it to what its schedule needs."""
     ssh_config: str = ""
     """The OpenSSH config that knows `names`; empty is the user's own."""
     allowed: tuple[str, ...] = ()
@@ -111,7 +116,23 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
 
 
 def names_of(hosts: HostsPlan) -> tuple[str, ...]:
-    """The names of the hosts, in the order of the servers' ids.  Raises UsageError."""
+    """The hosts of the members at the start, in the order of the servers' ids.  Raises UsageError."""
     if HOSTS_MAX < hosts.simulated <= SIMULATED_MAX:  # the plan of a simulated run, whose servers need no hosts
         return tuple(f"n{number}" for number in range(1, hosts.simulated + 1))
-    return host_spec(hosts).names
+    names = spec_with_spares(hosts).names
+    return names[: len(names) - (hosts.spares or 0)]
+
+
+def spares_of(hosts: HostsPlan) -> tuple[str, ...]:
+    """The spare hosts, whose ids follow those of the members.  Raises UsageError."""
+    return spec_with_spares(hosts).names[-hosts.spares :] if hosts.spares else ()
+
+
+def spec_with_spares(hosts: HostsPlan) -> HostSpec:
+    """The hosts of the members and the spare ones.  Raises UsageError."""
+    spec = host_spec(hosts)
+    if not hosts.spares or (not spec.provisioned and hosts.spares < len(spec.names)):
+        return spec
+    if not spec.provisioned:
+        raise UsageError(f"with {hosts.spares} spares, no member is left", where=spec.text, remedy="Name more hosts.")
+    return registry.parse(replace(spec, names=(*spec.names, *[""] * hosts.spares)).text)

@@ -167,6 +167,15 @@ class RunOptions(TypedDict, total=False):
     hosts: Annotated[
         str | Sequence[str], Flag("Create N throwaway hosts, or use existing hosts.", "lab:N|containers:N|A,B,C")
     ]
+    spares: Annotated[
+        int,
+        Meta(ge=0, le=50),
+        Flag(
+            "Keep at least N hosts for servers that join: more throwaway hosts, or the last of your own. Default: as "
+            "many as the schedule needs.",
+            key="hosts.spares",
+        ),
+    ]
     ssh_config: Annotated[StrPath, Flag("The OpenSSH config for the hosts. Default: your own.", key="hosts.ssh_config")]
     ssh: Annotated[
         SshTransport,

@@ -38,7 +38,7 @@ from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
-from onethrone.harness.plan.hosts import names_of
+from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
@@ -92,8 +92,13 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:
-    """The hosts in the order of their sids: the first is server 1.  Raises UsageError."""
+    """The hosts of the members at the start, in the order of their sids: the first is server 1.  Raises UsageError."""
     return names_of(plan.hosts)
+
+
+def all_hosts(plan: Plan) -> tuple[str, ...]:
+    """Those of `host_names`, and then the spare hosts.  Raises UsageError."""
+    return names_of(plan.hosts) + spares_of(plan.hosts)
 
 
 def system_name(plan: Plan) -> str:
@@ -104,9 +109,9 @@ def system_name(plan: Plan) -> str:
 def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble:
     """Who takes part; without `nodes`, as it is known before there are hosts, which may have names."""
     if nodes is None:
-        nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(host_names(plan), 1)}
-    ensemble = plan.ensemble
-    return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug)
+        nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(all_hosts(plan), 1)}
+    ensemble, spares = plan.ensemble, spares_of(plan.hosts)
+    return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug, spares=spares)
 
 
 def own_settings(plan: Plan) -> SystemSettings:

@@ -7,6 +7,10 @@ It adds a lock, and what the controller knows of processes, pauses and lost host
 Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
 act is in `harness.results.acting`.
 
+The *members* of an instant are the hosts that may be members (`checker.membership`), less those whose removal the
+system has accepted.  So a server is one from the `invoke` of its addition on.  Only members are aimed at by role, have
+clients, and are waited for.
+
 This view aims faults and tells a person what goes on; no verdict is made from it (the checkers read the history, and
 nothing else).
 """
@@ -21,9 +25,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from onethrone.checker.history import Op
+from onethrone.checker.history import Op, OpType
+from onethrone.checker.membership import LEARNER, NONE, VOTER, MemberRole, Membership
 from onethrone.checker.plural import plural
-from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.schema import LeaseTerms, Members, Reconfigure
 from onethrone.harness import HarnessError
 from onethrone.harness.common import signals
 from onethrone.harness.common.leaders import Leaders, Leadership, LeadershipEnd, LeadershipStart
@@ -49,19 +54,27 @@ class ClusterMonitor:
         epoch_word: str = "epoch",
         candidates: Iterable[str] = (),
         lease: LeaseTerms | None = None,
+        spares: Iterable[str] = (),
     ) -> None:
         self._recorder = recorder
         self._progress = progress
         self.epoch_word = epoch_word
-        self._servers = tuple(servers)
-        self._observers = frozenset(observers)
+        self._hosts = tuple(servers)
         self._candidates = tuple(candidates)
-        self._electors = self._without_candidates(self._servers)
-        """The servers that elect a leader among themselves: with a lease, its store."""
+        self._spares = tuple(spares)
+        """The hosts on which no server was ever to join."""
+        self._is_removed: dict[str, bool] = {}
+        """By host that a change was about, whether the last one removed it for certain.  The latest is last."""
+        roles: dict[str, MemberRole] = dict.fromkeys(self._hosts, VOTER)
+        roles.update(dict.fromkeys(observers, LEARNER))
+        roles.update(dict.fromkeys((*self._candidates, *self._spares), NONE))
+        self.membership = Membership(roles)
+        """It follows `note_change`, and the reports `members`.  Read it in `wait`, or while holding `lock`."""
+        self._update_members()
         self._probed = lease is not None and lease.probed
         self._acting = ActingCandidates(lease.duration_s if lease else 0.0)
-        self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)
+        self.lock = threading.RLock()
+        self._changed = threading.Condition(self.lock)
         self._waiting = 0
         """Number of threads that wait for a change."""
         self._leaders = Leaders()
@@ -89,7 +102,7 @@ class ClusterMonitor:
         index = self._recorder.append_report(
             host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
         )
-        with self._lock:
+        with self.lock:
             is_late = f == "state" and host in self._exits and host not in self._up
             if not is_late and (transition := transition_of(Op(index or 0, controller_ns, host, "info", f, value))):
                 self._update_leaders(transition)
@@ -102,9 +115,39 @@ class ClusterMonitor:
                 self.stops[host] += 1
             if host in self._candidates:
                 self._update_candidate(host, f)
+            if f == "members":
+                self.membership.on_members(host, msgspec.convert(value, Members))
+            if self._is_removed and f in ("members", "started", "stopped"):
+                self._decide()
             if self._waiting:
                 self._changed.notify_all()
         return index
+
+    def note_change(self, type: OpType, change: Reconfigure, error: str | None = None) -> None:
+        """Record an op `reconfigure`.  Raises HarnessError."""
+        self._recorder.note("controller", type, "reconfigure", msgspec.to_builtins(change), error=error)
+        with self.lock:
+            self.membership.on_change(type, change)
+            self._spares = tuple(host for host in self._spares if host != change.host)
+            self._is_removed.pop(change.host, None)
+            self._is_removed[change.host] = (type, change.action) == ("ok", "remove")
+            self._decide()
+            self._changed.notify_all()
+
+    def _decide(self) -> None:
+        self.membership.decide(self._up)
+        self._update_members()
+
+    def _update_members(self) -> None:
+        roles = {host: self.membership.possible_roles(host) for host in self._hosts if not self._is_removed.get(host)}
+        self.electors = tuple(host for host in roles if roles[host] != {NONE})
+        """The members that elect a leader among themselves: with a lease, its store."""
+        self._servers = tuple(host for host in roles if host in self.electors or host in self._candidates)
+        self._observers = frozenset(host for host in self.electors if VOTER not in roles[host])
+
+    def is_member(self, host: str) -> bool:
+        """False for a spare host, and for a removed server.  Candidates for a lease count as members."""
+        return host in self._servers
 
     def _update_candidate(self, host: str, f: str) -> None:
         if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
@@ -116,7 +159,7 @@ class ClusterMonitor:
 
     def saw_act(self, host: str) -> None:
         """Acts of this candidate have just arrived, whether or not they are recorded."""
-        with self._lock:
+        with self.lock:
             if host in self._exits and host not in self._up and not self._probed:  # its last lines, late
                 return
             for line in self._acting.saw_act(host, self._recorder.now()):
@@ -126,7 +169,7 @@ class ClusterMonitor:
 
     def leaderships(self) -> list[OngoingLeadership]:
         """Which candidates act now, and since when; first the one that began last."""
-        with self._lock:
+        with self.lock:
             return self._acting.leaderships(self._recorder.now()) if self._candidates else []
 
     def acting(self) -> tuple[str, ...]:
@@ -144,8 +187,8 @@ class ClusterMonitor:
     def _with_somebody_acting(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Whether the servers among these meet the condition, and one of the candidates among them, if any, acts."""
         hosts = set(servers)
-        stores = [server for server in self._electors if server in hosts]
-        with self._lock:
+        stores = [server for server in self.electors if server in hosts]
+        with self.lock:
             acts = hosts.isdisjoint(self._candidates) or not hosts.isdisjoint(self.acting())
             return acts and (not stores or condition(stores))
 
@@ -156,7 +199,7 @@ class ClusterMonitor:
     def add_group(self, name: str, members: Sequence[str]) -> None:
         """Record a new group of these hosts."""
         self._recorder.note("controller", "info", "group", {"group": name, "members": members})
-        with self._lock:
+        with self.lock:
             self._leaders.members[name] = members
 
     def label_group(self, name: str, label: str) -> None:
@@ -176,31 +219,31 @@ class ClusterMonitor:
 
     def mark_lost(self, host: str) -> None:
         """Nothing more will arrive from this host.  When all hosts are lost, the run ends."""
-        with self._lock:
+        with self.lock:
             self._lost.add(host)
-            if self._lost.issuperset(self._servers):
+            if self._lost.issuperset(self._hosts):
                 self._recorder.failed.set()
 
     def set_paused(self, fault: str, servers: Collection[str]) -> None:
         """Record which servers a fault may be pausing from now on."""
-        with self._lock:
+        with self.lock:
             self._paused[fault] = servers
             self._acting.saw_pause(servers)
             if not servers:
                 del self._paused[fault]
 
     def is_paused(self, server: str) -> bool:
-        with self._lock:
+        with self.lock:
             return any(server in servers for servers in self._paused.values())
 
     def leader(self) -> str | None:
         """The server that leads now; with a lease, the store's."""
-        with self._lock:
+        with self.lock:
             return self._leaders.leader()
 
     def read(self, question: Callable[[Leaders], _Answer]) -> _Answer:
         """The answer to a question about who leads.  No report arrives meanwhile."""
-        with self._lock:
+        with self.lock:
             return question(self._leaders)
 
     def _update_leaders(self, transition: Transition) -> None:
@@ -219,7 +262,7 @@ class ClusterMonitor:
         epoch = "" if leadership.epoch is None else f" {self.epoch_word} {leadership.epoch}"
         if not self._candidates:
             return f"leads{epoch}"
-        return "serves as the store" if len(self._electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
+        return "serves as the store" if len(self.electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
 
     def _describe_end(self, state: Transition) -> str:
         """What the first state after a leadership says about its end."""
@@ -227,12 +270,12 @@ class ClusterMonitor:
             return "no longer shows whether it leads"
         what = "leading"
         if self._candidates:
-            what = "serving as the store" if len(self._electors) == 1 else "leading the store"
+            what = "serving as the store" if len(self.electors) == 1 else "leading the store"
         return f"stopped {what}: {state.reason}" if state.reason else f"stopped {what}"
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
-        with self._lock:
+        with self.lock:
             leader, elected = self._leaders.leader(), self._leaders.elected
             view = ClusterView(
                 servers=self._servers,
@@ -243,6 +286,8 @@ class ClusterMonitor:
                 down=frozenset(self._servers) - self._up,
                 broken=frozenset(broken),
                 by_age=tuple(self._by_age),
+                spares=self._spares,
+                removed=tuple(host for host in reversed(self._is_removed) if host not in self._servers),
             )
             return self._with_candidates(view) if self._candidates else view
 
@@ -260,12 +305,12 @@ class ClusterMonitor:
     @property
     def epochs(self) -> int:
         """How many epochs were seen established."""
-        with self._lock:
+        with self.lock:
             return len(self._epochs)
 
     def wait(self, condition: Callable[[ClusterMonitor], bool], deadline_s: float) -> bool:
         """Wait until the `condition` holds, checked at each report; False when it did not in time."""
-        with self._lock:
+        with self.lock:
             self._waiting += 1
             try:
                 slices = signals.slices(deadline_s)
@@ -275,7 +320,7 @@ class ClusterMonitor:
 
     def wake(self) -> None:
         """Let `wait` check its condition again, because something has happened that is no report."""
-        with self._lock:
+        with self.lock:
             self._changed.notify_all()
 
     def converged(self, servers: Iterable[str]) -> bool:
@@ -294,14 +339,14 @@ class ClusterMonitor:
 
     def reports(self, server: str) -> dict[str | None, Transition | None]:
         """The server's last report on each of its groups; None where it has made none since it started."""
-        with self._lock:
-            groups, reports = self._leaders.groups(self._electors), self._leaders.reports(server)
+        with self.lock:
+            groups, reports = self._leaders.groups(self.electors), self._leaders.reports(server)
             return {group: reports.get(group) for group, members in groups.items() if server in members}
 
     def reports_to_confirm(self, server: str) -> dict[str | None, Transition | None]:
         """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
-        with self._lock:
-            groups = self._leaders.groups(self._electors)
+        with self.lock:
+            groups = self._leaders.groups(self.electors)
             return {
                 group: report
                 for group, report in self.reports(server).items()
@@ -311,7 +356,7 @@ class ClusterMonitor:
     def silent(self, servers: Iterable[str]) -> list[str]:
         """Those of these servers that have reported no state since they started.  Candidates have none to report."""
         servers = self._without_candidates(servers)
-        with self._lock:
+        with self.lock:
             return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
 
     def _only_implied(self) -> bool:
@@ -324,11 +369,11 @@ class ClusterMonitor:
 
         A candidate need not say that it competes, so it serves as soon as it runs.
         """
-        with self._lock:
+        with self.lock:
             leaders = self._leaders
             gone = {server for server in self._servers if server not in self._up or server in self._lost}
             absent = set(gone)
-            for group, members in leaders.groups(self._electors).items():
+            for group, members in leaders.groups(self.electors).items():
                 leader = leaders.leader(group)
                 for host in members:
                     serves = leader is not None and leader not in gone and leaders.serves_under(leader, host, group)
@@ -342,7 +387,7 @@ class ClusterMonitor:
 
     def all_exited(self, servers: Iterable[str]) -> bool:
         """Whether all of these have ended.  Before the first fault nobody starts them again."""
-        with self._lock:
+        with self.lock:
             return all(server in self._exits and server not in self._up for server in servers)
 
     def last_stop(self, server: str) -> dict[str, Any]:
@@ -351,18 +396,18 @@ class ClusterMonitor:
 
     def exit_code(self, server: str) -> int | None:
         """The code with which a server that is not running has exited; None for any other."""
-        with self._lock:
+        with self.lock:
             end = {} if server in self._up else self._exits.get(server, {})
         return end.get("code") if end.get("how") == "exit" else None
 
     def describe(self, servers: Iterable[str]) -> str:
         """The last state of each server: "n1 follows server 3, n2 does not run (exit 254)"."""
-        with self._lock:
+        with self.lock:
             return ", ".join(f"{server} {self._describe_server(server)}" for server in servers)
 
     def unknown_leaders(self) -> dict[str, str]:
         """By host, the leader that it names, if that is no server of the run."""
-        with self._lock:
+        with self.lock:
             reports = [report for server in self._servers for report in self._leaders.reports(server).values()]
         return {report.host: report.unknown_leader for report in reports if report.unknown_leader is not None}
 

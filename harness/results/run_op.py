@@ -111,6 +111,8 @@ def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
     if host in profile.candidates:
         return {"role": "candidate", "uses": list(profile.candidates[host])}
+    if host in ensemble.spares:
+        return {"role": "spare"}
     return {"role": "observer" if host in ensemble.observers else "participant"}
 
 

@@ -30,7 +30,7 @@ from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCo
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from onethrone.harness.plan.hosts import HostsPlan, host_spec
+from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
@@ -65,7 +65,7 @@ class Cluster:
 
     @property
     def servers(self) -> list[str]:
-        """The plan's own hosts."""
+        """The plan's own hosts, spare ones too."""
         return [host for host in self.remotes if host not in self.services]
 
     @property
@@ -87,11 +87,12 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
     """
     consent.check(plan.hosts)
     own, spec = host_spec(plan.hosts), spec_with_services(plan)
-    services = spec.names[len(own.names) :]
+    services = spec.names[len(spec_with_spares(plan.hosts).names) :]
     with contextlib.ExitStack() as stack:
         if spec.provisioned:
             more = f", and {plural(len(services), 'more host')} for services" if services else ""
-            progress.log(f"making {own.text}{more}")
+            spares = f", and {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
+            progress.log(f"making {own.text}{spares}{more}")
         hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
@@ -130,8 +131,8 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
 
 
 def spec_with_services(plan: Plan) -> HostSpec:
-    """The plan's hosts, and then one for each service.  Raises UsageError if only a lab can do what they need."""
-    spec = host_spec(plan.hosts)
+    """The plan's hosts, its spares, and then one for each service.  Raises UsageError if that needs a lab."""
+    spec = spec_with_spares(plan.hosts)
     if plan.attach.enabled:
         return spec
     system = system_of(plan)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import custom
-from onethrone.harness.plan.schema import Plan, host_names
+from onethrone.harness.plan.schema import Plan, all_hosts
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.endpoints import Endpoints
@@ -17,7 +17,7 @@ from onethrone.harness.workloads.custom import CustomOperations
 
 @contextlib.contextmanager
 def running(
-    plan: Plan, cluster: Cluster, system: System, recorder: Recorder, progress: Progress
+    plan: Plan, cluster: Cluster, system: System, recorder: Recorder, progress: Progress, is_member: Callable[[str], bool]
 ) -> Iterator[list[str]]:
     """The plan's custom workload, if any, runs during the block.  Its final operations follow, unless that raises.
 
@@ -31,10 +31,11 @@ def running(
         yield []
         return
     client = custom.load(plan.workload.custom_client, "workload")
-    hosts = [host for host in host_names(plan) if host not in system.profile().candidates] or host_names(plan)
+    hosts = [host for host in all_hosts(plan) if host not in system.profile().candidates] or all_hosts(plan)
     operations = CustomOperations(recorder.append_custom)
     with Endpoints(cluster, system) as endpoints:
-        workload = custom.workload_of(plan, {host: endpoints.endpoint(host, client.port) for host in hosts}, operations)
+        by_host = {host: endpoints.endpoint(host, client.port) for host in hosts}
+        workload = custom.workload_of(plan, by_host, operations, is_member)
         try:
             workload.start()
             yield workload.errors

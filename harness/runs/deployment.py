@@ -6,6 +6,7 @@ back goes to `harness.runs.intake`.
     with Deployment(plan, cluster, system, directory, run, monitor) as deployment:   # the injectors are up
         deployment.start_servers(60)
         deployment.send_all({"n2": {"do": "pause", "fault": "f1"}}, 20)
+        deployment.join("n4", Members(("n1", "n2", "n3", "n4")), 20)                 # a spare host waits until now
         deployment.stop_servers(60)
                                                     # every fault is undone, and the run's files on the hosts are gone
 """
@@ -19,13 +20,14 @@ import logging
 import shlex
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from onethrone.checker import synonyms
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import Members, RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected, masking
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
@@ -103,7 +105,10 @@ class Deployment:
         directory: str,
         run: RunOp,
         monitor: ClusterMonitor,
+        joined: dict[str, Members] | None = None,
     ) -> None:
+        """`joined` is the system's `Ensemble.joined`."""
+        self._joined = {} if joined is None else joined
         self._cluster = cluster
         self._directory = directory
         self._folders = {
@@ -113,7 +118,7 @@ class Deployment:
         self._system = system
         self._candidates = run.candidates
         self._unstarted = set(self._candidates)
-        """The candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
+        """Spares, the candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
         system = WithServices(system, cluster.services)
         self._specs = {host: system.server(host) for host in cluster.remotes}
         self._servers = {host: self._specs[host] for host in cluster.servers}
@@ -259,18 +264,20 @@ class Deployment:
 
     def sync_data(self, deadline_s: float) -> None:
         """Let all that the servers have written so far count as synced in a power cut.  Raises HostError."""
-        if hosts := self._cluster.hosts_with(SNAPSHOTS):
+        if hosts := list(filter(self._monitor.is_member, self._cluster.hosts_with(SNAPSHOTS))):
             self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Put all files on the hosts, and start servers and services in their order.  Candidates wait.
+        """Put all files on the hosts, and start servers and services in their order.  Candidates and spares wait.
 
         Raises HostError and SetupFailed.
         """
         self._unstarted.update(self._specs)
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        hosts = [host for host in self._specs if host not in self._candidates]
+        spares = {host: Request(do="define", server=self._start_definition(host)) for host in self._monitor.view().spares}
+        self._request_all(spares, deadline_s)
+        hosts = [host for host in self._specs if host not in (*self._candidates, *spares)]
         self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)
         self._status_poller.start()
 
@@ -284,6 +291,37 @@ class Deployment:
         for host, answer in self._injectors.send_all(requests, deadline_s).items():
             if host in self._servers or not self.order.is_gone(host):  # a job may be over at once
                 answer.expect()
+
+    def join(self, host: str, members: Members, deadline_s: float) -> None:
+        """Start a new server, with empty data, that is configured to join these members.  It is one of them.
+
+        A server that still runs on the host is stopped first.  The new one runs the release that most members run.  If
+        a fault holds the host's server down, it starts when that fault ends.  Raises HostError.
+        """
+        is_used = host not in self._unstarted
+        self.leave(host, deadline_s)
+        self._joined[host] = members
+        versions = Counter(self._release_on[other].version for other in members.voters if other != host)
+        release = self._release_on[host] = self._releases[max(versions, key=versions.__getitem__, default="")]
+        spec = self._specs[host] = self._servers[host] = release.system.server(host)
+        self._upload_files(host)
+        for staged in self._releases.values():
+            staged.forget(host)
+            if staged.version:
+                self._stage_on(host, staged)
+        self.intake.replace_server(host, spec)
+        self._unstarted.discard(host)
+        self._request_all({host: Request(do="define", server=self._start_definition(host), empty=is_used)}, deadline_s)
+        self.restart(host, deadline_s)
+
+    def leave(self, host: str, deadline_s: float) -> None:
+        """Stop a host's server, if it runs.  Only `restart` and `join` start it again.  Raises HostError."""
+        how = "kill" if self._monitor.is_paused(host) else "stop"
+        self._request_all({host: Request(do="stop", how=how)}, deadline_s)
+
+    def restart(self, host: str, deadline_s: float) -> None:
+        """Start a server that has left, as it was and with its data.  Raises HostError."""
+        self._request_all({host: Request(do="start")}, deadline_s)
 
     def _stream_logs(self) -> None:
         for host, server in self._servers.items():
@@ -324,7 +362,8 @@ class Deployment:
 
     def init(self, within_s: float) -> None:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
-        commands = {host: server.init(within_s) for host, server in self._servers.items() if server.init}
+        members = {host: server for host, server in self._servers.items() if self._monitor.is_member(host)}
+        commands = {host: server.init(within_s) for host, server in members.items() if server.init}
         output = b""
         if any(commands.values()):
             self._monitor.log("initializing the cluster")

@@ -131,6 +131,11 @@ class Intake:
         self._order = {host: ReportOrder() for host in servers}
         self._unmatched = UnmatchedLines({host: servers[host].identity for host in servers}, self._record_unmatched)
 
+    def replace_server(self, host: str, server: ServerSpec) -> None:
+        """A new server is about to start on the host.  The old one's identity goes on meaning that host."""
+        self.parsers[host] = server.parser()
+        self.sid_by_identity[server.identity] = self.sids[host]
+
     def fail(self, host: str, problem: str) -> None:
         """Log a problem that makes the run incomplete."""
         self.errors.append(f"{host}: {problem}")

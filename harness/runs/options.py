@@ -45,7 +45,7 @@ from onethrone.harness.plan import (
 )
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
-from onethrone.harness.plan.hosts import on_hosts
+from onethrone.harness.plan.hosts import on_hosts, spec_with_spares
 from onethrone.harness.plan.options import OPTIONS, Options, StrPath
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
@@ -89,6 +89,7 @@ def plan_of(
     plan = _checked(with_settings(plan, changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _from_speed(saved_speedup, plan, options, resources)
+    plan = _with_spares(plan, source.plan or "")
     unloaded: list[Text] = []
     if not dry_run:
         if "@" not in system and not any(change.startswith("version=") for change in changes):
@@ -403,6 +404,13 @@ def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
     return checks.check(plan.replace(name=plan.name or system.profile().name, time=time), where)
 
 
+def _with_spares(plan: plans.Plan, where: Path | str) -> plans.Plan:
+    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+
+    larger = run_schedule.with_spares(plan)
+    return plan if larger is plan else checks.check(larger, where)
+
+
 def schedule_file(path: Path) -> Path:
     """The file that `--schedule` means.  Raises UsageError."""
     return written_schedule.file_of(path, Option("schedule"))
@@ -427,8 +435,9 @@ def _saved_plan(schedule: Path, needed: bool) -> Path | None:
 def _on_other_hosts(plan: plans.Plan, spec: HostSpec) -> tuple[plans.Plan, str]:
     """The plan on other hosts: the first takes the place of the first, and so on; and which hosts are left over."""
     try:
-        new_names = dict(zip(plans.host_names(plan), spec.names, strict=False))
-        dropped = [name for name in plans.host_names(plan) if name not in new_names]
+        new_spec = spec_with_spares(on_hosts(plan.hosts, spec))
+        new_names = dict(zip(plans.all_hosts(plan), new_spec.names, strict=False))
+        dropped = [name for name in plans.all_hosts(plan) if name not in new_names]
     except UsageError:  # it names no hosts
         new_names, dropped = {}, []
 

@@ -50,6 +50,10 @@ class Release:
             self._digests[host] = {path: hashlib.sha256(content).digest() for path, content in files.items()}
         return self._digests[host]
 
+    def forget(self, host: str) -> None:
+        """The host's files have changed, since another server joins there."""
+        self._digests.pop(host, None)
+
     def environment(self, host: str) -> dict[str, str]:
         """The variables with which the system's commands find its programs."""
         return self.programs[host].environment if host in self.programs else {}

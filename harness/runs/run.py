@@ -32,7 +32,6 @@ import contextlib
 import copy
 import dataclasses
 import errno
-import functools
 import logging
 import os
 import shlex
@@ -69,7 +68,7 @@ from onethrone.harness.plan import generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, host_names, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, system_of
 from onethrone.harness.report.changes import incident_file
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
@@ -236,6 +235,7 @@ def execute(
         NoEpochs: The system claims `unique-leader`, and its first leader names no epoch.  The folder stays, too.
     """
     progress.hold_clock()
+    plan = plan if live else run_schedule.with_spares(plan)
     fixed_schedule = None if live else _check_schedule(plan, progress)
     with _interruptible() as release:
         folder = folders.create(results, plan.name)
@@ -334,7 +334,7 @@ class _Run:
         self.keep = keep
         self.folder = folder
         self.progress = progress
-        self.names = host_names(plan)
+        self.names = all_hosts(plan)
         self.still_broken: list[str] = []
         self.impossible_faults: dict[str, str] = {}
 
@@ -400,7 +400,14 @@ class _Run:
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
         monitor = ClusterMonitor(
-            recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
+            recorder,
+            self.names,
+            ensemble.observers,
+            self.progress,
+            profile.words.epoch,
+            run.candidates,
+            run.lease,
+            ensemble.spares,
         )
         rules = rules_of(system)
         watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_bounds else None
@@ -408,7 +415,7 @@ class _Run:
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
         else:
-            deployment = Deployment(self.plan, cluster, system, directory, run, monitor)
+            deployment = Deployment(self.plan, cluster, system, directory, run, monitor, ensemble.joined)
         phases = Phases(
             self.plan,
             self.folder,
@@ -483,11 +490,10 @@ class Phases:
     own_errors: list[str] = dataclasses.field(default_factory=list)
     """What went wrong with a workload of the user's."""
 
-    @functools.cached_property
-    def servers(self) -> list[str]:
-        """The hosts that elect a leader among themselves: all but the candidates for a lease."""
-        competing = self.system.profile().candidates
-        return [name for name in self.names if name not in competing]
+    @property
+    def servers(self) -> Sequence[str]:
+        """The hosts that elect a leader among themselves: the members, and no candidates for a lease."""
+        return self.monitor.electors
 
     def run(self, faults: Schedule | LiveFaults, watch: Watch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
@@ -506,7 +512,7 @@ class Phases:
             self.copy_data(faults)
             if isinstance(faults, Schedule):
                 with custom_workload.running(
-                    self.plan, self.cluster, self.system, self.recorder, self.progress
+                    self.plan, self.cluster, self.system, self.recorder, self.progress, self.monitor.is_member
                 ) as errors:
                     driver = self.run_schedule(faults, watch)
                 self.own_errors += errors
@@ -785,6 +791,7 @@ class Phases:
             seed=self.plan.seed,
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
             is_paused=self.monitor.is_paused,
+            is_member=self.monitor.is_member,
         )
 
     def begin_shutdown(self) -> None:

@@ -15,13 +15,14 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
+from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
-from onethrone.harness.plan.checks import in_every_role
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, hosts_of_services, system_of
+from onethrone.harness.plan.checks import MIN_PARTICIPANTS, has_changing_members, in_every_role
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, hosts_of_services, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs import releases
 from onethrone.harness.runs.elections import rules_of
@@ -72,9 +73,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     """
     if not plan.nemesis.schedule:
         return None, ""
-    schedule = written_schedule.load(
-        Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan)
-    )
+    schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
         schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
     kinds = plan.nemesis.kinds or tuple(KINDS)
@@ -112,6 +111,43 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     return schedule, left_out
 
 
+def with_spares(plan: Plan) -> Plan:
+    """The plan with as many spare hosts as its schedule needs.  Raises UsageError if it names too few hosts.
+
+    Of hosts that exist, each spare is one member fewer, for whom the seed may draw another schedule.  So their number
+    grows one by one until it is enough.
+    """
+    while (needed := _spares_needed(plan)) > (spares := plan.hosts.spares or 0):
+        if plan.hosts.names and len(host_names(plan)) <= MIN_PARTICIPANTS:
+            raise UsageError(
+                f"the schedule needs {plural(needed, 'spare host')} besides {MIN_PARTICIPANTS} members, and there are "
+                f"{plural(len(plan.hosts.names), 'host')} in all",
+                remedy=Message("Name more with ", Option("hosts"), "; the last ones are the spares."),
+            )
+        plan = plan.with_key("hosts.spares", spares + 1 if plan.hosts.names else needed)
+    return plan
+
+
+def _spares_needed(plan: Plan) -> int:
+    """0 if the run will refuse its schedule anyway."""
+    try:
+        if plan.nemesis.schedule:
+            schedule = _read_schedule(plan)
+            schedule = schedule.only(fault for fault in schedule.faults if fault.kind in (plan.nemesis.kinds or KINDS))
+        elif any(KINDS[kind].changes_members for kind in plan.nemesis.kinds):
+            schedule = draw(plan, system_of(plan), set(BACKENDS)).schedule
+        else:
+            return 0
+        needed = replace(schedule, servers=len(host_names(plan))).spares
+        return needed if needed and has_changing_members(plan, system_of(plan)) else 0
+    except UsageError:
+        return 0
+
+
+def _read_schedule(plan: Plan) -> Schedule:
+    return written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan))
+
+
 def _known_hosts(plan: Plan) -> tuple[str, ...]:
     try:
         return host_names(plan)
@@ -130,7 +166,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
     system = system_of(plan)
     if not schedule.faults:
         yield "the schedule has no faults, so the run cannot be valid"
-    elif not schedule.unknown_hosts(host_names(plan)):
+    elif not schedule.unknown_hosts(all_hosts(plan)):
         yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
@@ -261,7 +297,7 @@ def choose(
 
 def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host."""
-    candidates, names = len(system.profile().candidates), host_names(plan)
+    candidates, names = len(system.profile().candidates), all_hosts(plan)
     if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
         others = " or ".join(system.profile().election.usual_targets)
         spared = ", ".join(service.startup.name for service in system.profile().services)

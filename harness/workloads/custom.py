@@ -253,6 +253,7 @@ class CustomWorkload:
         workers: The number of workers.  Each server gets at least one.
         rate_per_s: Operations a second, of all workers together.
         deadline_s: An operation without an answer becomes `info` after this long.
+        is_member: Whether a host's server is a member now.  The workers of any other host rest.
     """
 
     def __init__(
@@ -265,8 +266,10 @@ class CustomWorkload:
         workers: int = 3,
         rate_per_s: float = 10.0,
         deadline_s: float = 2.0,
+        is_member: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._client = client
+        self._is_member = is_member
         self._endpoints = dict(endpoints)
         self._operations = operations
         self._deadline_s = deadline_s
@@ -305,7 +308,7 @@ class CustomWorkload:
         """Invoke the final operations, after `stop`.  Returns the hosts on which they did not succeed, and why."""
         if getattr(self._client, "final", None) is Client.final:
             return {}
-        workers = [_Worker(self, -1 - number, host) for number, host in enumerate(self._endpoints)]
+        workers = [_Worker(self, -1 - number, host) for number, host in enumerate(filter(self._is_member, self._endpoints))]
         deadline = time.monotonic() + deadline_s
         for thread in [self._spawn(worker.finish, deadline) for worker in workers]:
             thread.join(max(0.0, deadline + 5 - time.monotonic()))
@@ -349,6 +352,10 @@ class _Worker:
         due = time.monotonic()
         with self._closing_at_the_end():
             while not stop.wait(max(0.0, due - time.monotonic())):
+                if not self._workload._is_member(self.host):
+                    self._drop_session()
+                    due = time.monotonic() + RETRY_S
+                    continue
                 if self._session is None:
                     opened = self._open(max(OPEN_S, deadline_s))
                     due = time.monotonic() + (self._offset * period_s if opened else RETRY_S)

@@ -24,8 +24,8 @@ The rules:
     `info` the client continues as a new process (Jepsen's rule).
 3.  Opening a session is recorded only if a writer fails at it, and the server may be to blame (`connect`).
 4.  What clients know about leaders and pauses only aims their operations.  No verdict rests on it.
-5.  When everything is healed, every server lists all its values (`final_reads`).  Values are consecutive, so they are
-    recorded as ranges: [[1, 599], [601, 700]].
+5.  Clients rest while their server is no member.  When everything is healed, every member lists all its values
+    (`final_reads`).  Values are consecutive, so they are recorded as ranges: [[1, 599], [601, 700]].
 
 Example:
 
@@ -98,6 +98,7 @@ class Workload:
         rate_per_s: Operations a second, of all clients together; half are writes.  None: the brisk pace.
         leader: Gives the host that was elected last, if that is known and it still leads.
         is_paused: Whether a fault may be pausing the server on a host.
+        is_member: Whether a host's server is a member now.  The clients of any other host rest.
     """
 
     def __init__(
@@ -114,6 +115,7 @@ class Workload:
         seed: int = 0,
         leader: Callable[[], str | None] = lambda: None,
         is_paused: Callable[[str], bool] = lambda _: False,
+        is_member: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._hosts = list(hosts)
         self._clients = clients
@@ -122,6 +124,7 @@ class Workload:
         self._seed = seed
         self._leader = leader
         self._is_paused = is_paused
+        self._is_member = is_member
         self._stop = threading.Event()
         self._operations = Operations(history, now, self._on_commit)
         self._news = threading.Condition()
@@ -145,7 +148,7 @@ class Workload:
         """Wait until a client has started on some host.  Raises UnusableClients if it fails to on every host."""
         started = time.monotonic()
         while time.monotonic() - started < CLIENT_START_S:
-            errors = [self._session_error(host) for host in self._hosts]
+            errors = [self._session_error(host) for host in self._members()]
             if not all(isinstance(error, ClientNotStarted | TimeoutError) for error in errors):
                 return
             waited_s = time.monotonic() - started
@@ -185,16 +188,19 @@ class Workload:
 
         With `leader_reads`, followers may refuse.  The hosts in `without` are not asked.
         """
-        hosts = [host for host in self._hosts if host not in without]
+        hosts = [host for host in self._members() if host not in without]
         reads = FinalReads(hosts, self._operations, self._session, self._leader(), leader_reads=leader_reads)
         return reads.run(deadline_s)
+
+    def _members(self) -> list[str]:
+        return list(filter(self._is_member, self._hosts))
 
     def _periods_s(self) -> tuple[float, float]:
         """Seconds between the turns of all writers, and between those of one reader."""
         if self._rate_per_s is None and self._operations.last_value < BRISK_VALUES_MAX:
             return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
         period_s = 2 / (self._rate_per_s or GENTLE_RATE_PER_S)
-        return period_s, (1 + SECOND_READS) * len(self._hosts) * period_s
+        return period_s, (1 + SECOND_READS) * len(self._members()) * period_s
 
     def _take_turn(self) -> float:
         """Reserve the next turn to write, and return the seconds until it.  Turns that nobody took are not made up."""
@@ -258,6 +264,8 @@ class _ClientThread:
 
     def _caller(self, deadline_s: float) -> Caller | None:
         """Opens a session if there is none.  None if that fails, or if the workload is to stop."""
+        if not self._await_membership():
+            return None
         began_ns = time.monotonic_ns()
         try:
             if self._client is None:
@@ -268,6 +276,14 @@ class _ClientThread:
             self._on_no_session(error, time.monotonic_ns() - began_ns)
             return None
         return None if self._stop.is_set() else Caller(self._process, self._host, self._client)
+
+    def _await_membership(self) -> bool:
+        """Rests without a session while its server is no member.  False if the workload is to stop meanwhile."""
+        while not self._workload._is_member(self._host):
+            self._drop_session()
+            if self._stop.wait(RECONNECT_PAUSE_S):
+                return False
+        return True
 
     def _on_no_session(self, error: Exception, waited_ns: int) -> None:
         """Only the attempts of writers are evidence."""
@@ -292,7 +308,7 @@ class _ClientThread:
 class _Writer(_ClientThread):
     def _work(self) -> None:
         workload = self._workload
-        while not self._stop.wait(workload._take_turn()):
+        while self._await_membership() and not self._stop.wait(workload._take_turn()):
             if self._write_until_acknowledged():
                 with workload._news:
                     workload._written += 1
@@ -338,7 +354,7 @@ class _Scout(_Writer):
             led = leads and self._leads()
 
     def _leads(self) -> bool:
-        return self._workload._leader() == self._host
+        return self._workload._leader() == self._host and self._workload._is_member(self._host)
 
     def _stand_in(self) -> None:
         """Write through a new leader, until a writer has done so as well."""
@@ -410,7 +426,7 @@ class _Reader(_ClientThread):
             self._scouted, newest = workload._scouted, workload._newest
         if self._stop.is_set() or (workload._is_paused(self._host) and not (is_new and self._is_replaced())):
             return None
-        return newest
+        return newest if workload._is_member(self._host) else None
 
     def _is_replaced(self) -> bool:
         return self._workload._leader() != self._host

@@ -219,6 +219,16 @@ class DataFaults:
         self.in_force.clear()
         return {}
 
+    def erase(self) -> Operation:
+        """Delete the data of a server that does not run, for a new one to take its place.  Nothing puts it back."""
+        return self._alone(self._erase())
+
+    def _erase(self) -> Operation:
+        yield from ()
+        self._drop_good()
+        self._server.data_changed = False
+        return {"deleted_files": len(self._directory().empty())}
+
     # ---- the probation -----------------------------------------------------------------------------------------------
 
     def end_probation(self, request: dict[str, Any]) -> Operation:

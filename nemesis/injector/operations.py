@@ -8,6 +8,8 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
                 "restart", "health", "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
+    define      {"server", "empty"}                         for the next `start`; faults keep their hold on the server
+                with {"empty": true}, its data is deleted
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             one that somebody else runs (`nemesis.injector.attached`)
     stop        {"how": "stop" | "kill", "stop_s"}          stop the server permanently; not a fault
@@ -29,7 +31,7 @@ from collections.abc import Generator
 from typing import Any
 
 from onethrone.nemesis.injector import capabilities, net
-from onethrone.nemesis.injector.actions import ACTIONS, Handler
+from onethrone.nemesis.injector.actions import ACTIONS, DataAction, Handler
 from onethrone.nemesis.injector.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
@@ -49,7 +51,7 @@ class Operations:
     def operation(self, request: dict[str, Any]) -> Operation:
         """Raises Refused for a request that is not understood."""
         handlers: dict[str, Handler] = {
-            "start": self._start, "attach": self._attach, "stop": self._stop,
+            "start": self._start, "define": self._define, "attach": self._attach, "stop": self._stop,
             **dict.fromkeys(self._actions, self._apply),
             **{do: handler for action in self._actions.values() for do, handler in action.other_requests().items()},
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
@@ -82,6 +84,20 @@ class Operations:
         else:
             server = self.host.server(request)
         return (yield from self.host.bring_up(server))
+
+    def _define(self, request: dict[str, Any]) -> Operation:
+        definition, host = check_definition(request.get("server")), self.host
+        if definition["name"] not in host.servers:
+            host.servers[definition["name"]] = ServerProcess(host.folder, definition, host.notify)
+        server = host.servers[definition["name"]]
+        if server.proc is not None:
+            raise Refused("%s runs already, as process %d" % (server.name, server.proc.pid))
+        server.definition, server.should_run = definition, False
+        if definition.get("watch"):
+            host.state_files.watch(server.name, definition["disk"], server.report_changes)
+        data = self._actions[DataAction.do]
+        assert isinstance(data, DataAction)
+        return (yield from data.erase()) if request.get("empty") else {}
 
     def _attach(self, request: dict[str, Any]) -> Operation:
         definition = check_attached(request.get("server"))
