@@ -16,6 +16,7 @@ The rules:
     quorum mean the store.  `role_of` says which.
 6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`).  These two
     never fall back, and rule 3 does not apply to them.
+7.  A role means the members of that instant.  Only `spare`, `removed`, host names and references reach other hosts.
 
 Example: n3 leads, and n1 led before it:
 
@@ -38,7 +39,10 @@ from onethrone.nemesis import target_lists
 class ClusterView(msgspec.Struct, frozen=True):
     """What the controller knows of the ensemble when a fault starts.
 
-    `servers` are all host names in the order of their sids.  `leader` is the established leader (the latest epoch's,
+    `servers` are the members' host names, in the order of their sids.  One that is joining is among them.  `spares` have
+    never been members, and `removed` are no longer, first the one that left last.
+
+    `leader` is the established leader (the latest epoch's,
     if two say so), `elected` the server that most recently won a vote, established or not, `previous_leaders` those who
     were established before, the latest first.  `observers` never count for a majority.  `broken` are held by faults
     that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
@@ -67,6 +71,13 @@ class ClusterView(msgspec.Struct, frozen=True):
     acted: tuple[str, ...] = ()
     waiting: tuple[str, ...] = ()
     aimed: Mapping[str, tuple[str, ...]] = {}
+    spares: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """All hosts, members first."""
+        return self.servers + self.removed + self.spares
 
     @property
     def holder(self) -> str | None:
@@ -86,6 +97,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 
 REPORTER = "reporter"
+NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
 ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
@@ -128,7 +140,7 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
         return Targets((), f"{target} (every server is permanently broken, or may never be hit)")
     choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
     hosts, fallback = choose(view, candidates, rng)
-    order = {server: index for index, server in enumerate(view.servers)}
+    order = {server: index for index, server in enumerate((*view.servers, *candidates))}
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
 
@@ -159,7 +171,7 @@ def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
         excluded = {host for name in term.excluded for host in _pick_name(name, view, set(), rng).hosts}
         excluded.update(hosts)
         if term.preferred and (preferred := _preferred(term, view, excluded, rng)):
-            excluded = set(view.servers) - preferred
+            excluded = set(view.hosts) - preferred
         chosen = _pick_name(term.name, view, excluded, rng)
         hosts += chosen.hosts
         reasons.append(term._replace(name=chosen.reason))
@@ -191,7 +203,7 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
     """The servers of a host name or a reference."""
     reference = target_lists.reference_of(name)
     if reference is None:
-        return tuple(server for server in view.servers if server == target_lists.host_of(name))
+        return tuple(server for server in view.hosts if server == target_lists.host_of(name))
     hosts = view.aimed.get(reference.fault, ())
     return hosts[reference.position - 1 : reference.position] if reference.position else hosts
 
@@ -207,7 +219,9 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
     """The servers among which a target chooses."""
     if target and target not in TARGETS:
         hosts = {host for term in target_lists.parse(target) for host in _possible(term.name, view)}
-        return [server for server in view.servers if server in hosts]
+        return [server for server in view.hosts if server in hosts]
+    if target in NO_MEMBERS:
+        return list(view.spares if target == SPARE else view.removed)
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
@@ -311,6 +325,16 @@ def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -
     return [server for server in candidates if server == view.reporter], ""
 
 
+def spare(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The next spare host that was never a member."""
+    return candidates[:1], ""
+
+
+def removed(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The server that was removed last."""
+    return candidates[:1], ""
+
+
 def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server."""
     return list(candidates), ""
@@ -394,6 +418,8 @@ TARGETS: dict[str, Chooser] = {
     "candidates": all_candidates,
     STORE: store,
     STORE_LEADER: store_leader,
+    SPARE: spare,
+    REMOVED: removed,
 }
 
 
