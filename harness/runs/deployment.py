@@ -147,6 +147,7 @@ class Deployment:
         )
         self._moves = Moves(cluster, self._injectors, self._specs, directory)
         self._seed = plan.seed
+        self._init_output = b""
         self._stop_s, self._step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
@@ -364,13 +365,12 @@ class Deployment:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
         members = {host: server for host, server in self._servers.items() if self._monitor.is_member(host)}
         commands = {host: server.init(within_s) for host, server in members.items() if server.init}
-        output = b""
         if any(commands.values()):
             self._monitor.log("initializing the cluster")
         for round_ in itertools.zip_longest(*commands.values()):
             for host, argv in zip(commands, round_, strict=True):
                 if argv:
-                    output = self._run_init_command(host, argv, output, within_s + INIT_GRACE_S)
+                    self._init_output = self._run_init_command(host, argv, self._init_output, within_s + INIT_GRACE_S)
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
         remote = self._cluster.remotes[host]

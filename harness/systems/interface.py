@@ -656,6 +656,8 @@ class ServerSpec:
         step_down: A command that asks the server to step down, for the fault of that name.  It must print the server's
             response, and exit with 0 if the server received the request, whether it leads or not.
         membership: How to list and change the members through this server.  With None, they never change.
+        before_join: A command that runs as root before a server that joins is started, and after `data_dir` was
+            emptied.  Its standard input is the last output of `init`.
         status: Queries the server's state, as a second witness beside its log.  If the two contradict each other, the
             verdict is unknown rather than invalid.  Takes a function that connects to a port of the host, and a
             deadline in seconds.  Returns one report for each group, of which only `role`, `leader`, `epoch` and `group`
@@ -698,6 +700,7 @@ class ServerSpec:
     prepare: Sequence[str] = ()
     step_down: Sequence[str] = ()
     membership: Reconfiguration | None = None
+    before_join: Sequence[str] = ()
     status: Callable[[Connect, float], Iterable[StateReport]] | None = None
     state_files: StateFiles | None = None
     inspection: Inspection | None = None

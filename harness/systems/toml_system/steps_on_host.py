@@ -10,8 +10,10 @@ step before it:
     initialized    from now on the server counts as started, so no promise is judged on the time that this took
 
 `init` and `join` are retried for SECONDS.  A step that fails says why on standard error, and exits with 1.  The step
-`step_down` is the fault of that name.  The step `run` runs COMMAND once, to list or change the members.  It prints the
-output, and exits with REFUSED if the command does.
+`step_down` is the fault of that name.  Two more steps change the members:
+
+    renew          before a server joins: make its working directory anew, with the output of `init` from standard input
+    run            run COMMAND once, and print its output.  Exit with REFUSED if it does
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -156,6 +159,15 @@ def join(commands: Commands, within_s: float) -> None:
 def initialized(commands: Commands, within_s: float) -> None:
     check_server(commands)
     commands.mark_initialized()
+    sys.stdout.buffer.write(sys.stdin.buffer.read(OUTPUT_MAX))
+
+
+def renew(commands: Commands, within_s: float) -> None:
+    shutil.rmtree(commands.folder, ignore_errors=True)  # `data_dir` may be a mount point
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(commands.pid_file)
+    commands.create_files()
+    commands.write_file(INIT_OUTPUT, sys.stdin.buffer.read(OUTPUT_MAX))
 
 
 def step_down(commands: Commands, within_s: float) -> None:
@@ -180,7 +192,7 @@ def run(commands: Commands, within_s: float, command: str) -> None:
 
 
 STEPS: dict[str, Callable[..., None]] = {
-    step.__name__: step for step in (ready, init, join, initialized, step_down, run)
+    step.__name__: step for step in (ready, init, join, initialized, renew, step_down, run)
 }
 
 

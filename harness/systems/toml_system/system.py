@@ -243,6 +243,7 @@ class TomlSystem:
             init=partial(self._init_commands, host) if file.init else None,
             step_down=self._step(host, "step_down", STEP_DOWN_S) if file.step_down else (),
             membership=self._membership(),
+            before_join=self._step(host, "renew", 0) if file.membership else (),
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
         )
