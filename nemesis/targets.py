@@ -39,7 +39,7 @@ from onethrone.nemesis import target_lists
 class ClusterView(msgspec.Struct, frozen=True):
     """What the controller knows of the ensemble when a fault starts.
 
-    `servers` are the members' host names, in the order of their sids.  One that is joining is among them.  `spares` have
+    `servers` are the members' host names, in the order of their sids, with any that is joining.  `spares` have
     never been members, and `removed` are no longer, first the one that left last.
 
     `leader` is the established leader (the latest epoch's,

@@ -17,7 +17,12 @@ from onethrone.harness.workloads.custom import CustomOperations
 
 @contextlib.contextmanager
 def running(
-    plan: Plan, cluster: Cluster, system: System, recorder: Recorder, progress: Progress, is_member: Callable[[str], bool]
+    plan: Plan,
+    cluster: Cluster,
+    system: System,
+    recorder: Recorder,
+    progress: Progress,
+    is_member: Callable[[str], bool],
 ) -> Iterator[list[str]]:
     """The plan's custom workload, if any, runs during the block.  Its final operations follow, unless that raises.
 

@@ -276,7 +276,9 @@ class Deployment:
         self._unstarted.update(self._specs)
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        spares = {host: Request(do="define", server=self._start_definition(host)) for host in self._monitor.view().spares}
+        spares = {
+            host: Request(do="define", server=self._start_definition(host)) for host in self._monitor.view().spares
+        }
         self._request_all(spares, deadline_s)
         hosts = [host for host in self._specs if host not in (*self._candidates, *spares)]
         self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)

@@ -308,7 +308,9 @@ class CustomWorkload:
         """Invoke the final operations, after `stop`.  Returns the hosts on which they did not succeed, and why."""
         if getattr(self._client, "final", None) is Client.final:
             return {}
-        workers = [_Worker(self, -1 - number, host) for number, host in enumerate(filter(self._is_member, self._endpoints))]
+        workers = [
+            _Worker(self, -1 - number, host) for number, host in enumerate(filter(self._is_member, self._endpoints))
+        ]
         deadline = time.monotonic() + deadline_s
         for thread in [self._spawn(worker.finish, deadline) for worker in workers]:
             thread.join(max(0.0, deadline + 5 - time.monotonic()))
