@@ -314,7 +314,11 @@ class Deployment:
                 self._stage_on(host, staged)
         self.intake.replace_server(host, spec)
         self._unstarted.discard(host)
-        self._request_all({host: Request(do="define", server=self._start_definition(host), empty=is_used)}, deadline_s)
+        empty = is_used and bool(spec.data_dir or not spec.before_join)
+        self._request_all({host: Request(do="define", server=self._start_definition(host), empty=empty)}, deadline_s)
+        if spec.before_join:
+            command = self._cluster.privilege[host] + release.with_programs(host, spec.before_join)
+            self._cluster.remotes[host].run(command, deadline_s=deadline_s, input=self._init_output)
         self.restart(host, deadline_s)
 
     def leave(self, host: str, deadline_s: float) -> None:

@@ -38,7 +38,7 @@ _TRANSIT_S = 0.5
 _NAME = re.compile(r"""[^\s,"']+""")
 
 
-def problems(table: MembershipTable) -> Iterator[Problem]:
+def problems(table: MembershipTable, step_down: str) -> Iterator[Problem]:
     yield from out_of_range(table, "membership")
     for key, is_given, what in (
         ("list", table.list, "prints the members as this server knows them"),
@@ -49,6 +49,8 @@ def problems(table: MembershipTable) -> Iterator[Problem]:
     ):
         if not is_given:
             yield Problem("membership", key, f"is missing: the command that {what}")
+    if not (table.removes_leader or step_down):
+        yield Problem("membership", "removes_leader", "needs step_down, the command that makes a leader step down")
     for key in ("list", "start"):
         if name := next((name for name in OF_MEMBER if f"{{{name}}}" in getattr(table, key)), ""):
             yield Problem("membership", key, f"{{{name}}} has a value only in {', '.join(KEYS.values())}")

@@ -207,7 +207,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     if system.clients is not None:
         yield from _client_problems(system.clients)
     if system.membership is not None:
-        yield from membership.problems(system.membership)
+        yield from membership.problems(system.membership, system.step_down)
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from limit_problems(system.known_limits)
