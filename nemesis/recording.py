@@ -9,7 +9,8 @@ A host becomes the first of these that applies (`nemesis.target_lists` has the s
 3.  `follower preferring @f1`, if f1 was the last fault to single it out.  That server may lead in a repeat;
 4.  `follower`, except the servers that rules 1 and 3 know.
 
-With a lease, `waiting` or `voter` takes the place of `follower`.
+With a lease, `waiting` or `voter` takes the place of `follower`.  A host that is no member is `spare` if it is the next
+one to join, `@f1` if fault f1 singled it out, and otherwise keeps its name.
 
 Times are those that the run took, and count as minimums.  A wait becomes the condition of the next step: `after` for a
 start, `until` for a stop.  So the conditions give a slower cluster its time, and `--repeat times` drops them.
@@ -33,10 +34,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.target_lists import Reference, Term
-from onethrone.nemesis.targets import ACTING, STORE, STORE_LEADER, WAITING, ClusterView
+from onethrone.nemesis.targets import ACTING, SPARE, STORE, STORE_LEADER, WAITING, ClusterView
 
 STEP_S = 0.001
 """The least time between two steps, so that a repeat keeps their order."""
@@ -66,6 +67,9 @@ class Recording:
         shape, hosts = _without_chance(resolved, view)
         if not hosts:
             return resolved
+        if resolved.kind.changes_members:  # a replacement finds its second host by itself
+            targets = target_lists.join(self._terms(hosts[:1], view))
+            return replace(resolved, fault=replace(request, targets=targets), reason=targets)
         terms = dict(zip(hosts, self._terms(hosts, view), strict=True))
         if shape not in ("link", "one-way"):  # "follower except @f1, leader" would read as two exceptions
             hosts = tuple(sorted(hosts, key=lambda host: bool(terms[host].excluded)))
@@ -78,7 +82,9 @@ class Recording:
         self._phases_s.clear()
         self._in_force[fault.id] = () if fault.targets in _WHOLE_ROLES else tuple(hosts)
         terms = target_lists.parse(fault.targets)
-        if len(terms) == len(hosts):
+        if KINDS[fault.kind].changes_members:
+            self._known |= {host: _reference(fault.id, hosts, host) for host in hosts}
+        elif len(terms) == len(hosts):
             for host, term in zip(hosts, terms, strict=True):
                 if host not in self._known or target_lists.reference_of(term.name) is None:
                     self._known[host] = _reference(fault.id, hosts, host)
@@ -136,7 +142,8 @@ class Recording:
         }
         roles = {view.leader: STORE_LEADER, view.holder: ACTING} if view.candidates else {view.leader: "leader"}
         earlier = {host: str(reference) for host, reference in self._known.items() if host not in roles}
-        names = roles | held
+        outside = {host: earlier.get(host, target_lists.name_of(host)) for host in hosts if host not in view.servers}
+        names = roles | outside | dict.fromkeys(view.spares[:1], SPARE) | held
         return [Term(names[host]) if host in names else _other(host, held, earlier, view) for host in hosts]
 
 

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, NamedTuple, Self, TypeVar, Unpack, cast
+from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast
 
 import msgspec
 
@@ -48,6 +48,7 @@ from onethrone.harness.workloads.endpoints import Endpoint
 __all__ = ["Cluster", "Endpoint", "Fault", "Status"]
 
 T = TypeVar("T")
+Removed = Literal["stopped", "running", "returns"]
 
 POLL_S = 0.05
 """Seconds between two calls of the predicate of `wait_until`."""
@@ -59,8 +60,8 @@ class Status(NamedTuple):
     """What a host's server last reported.
 
     Attributes:
-        role: "leader", "follower", "observer", "elected" (not yet established), "looking", "paused", "down" or
-            "unknown".  A candidate for a lease is "acting" or "waiting".
+        role: "leader", "follower", "observer", "elected" (not yet established), "looking", "paused", "down",
+            "spare", "removed" or "unknown".  A candidate for a lease is "acting" or "waiting".
         epoch: Its epoch, also called `term`; None if it has reported none, or is in several groups.
     """
 
@@ -112,8 +113,9 @@ class Cluster:
 
     Args:
         system: The system under test.  Default: Onethrone's own server.
-        options: See `Options`.  `kinds` names the faults that need preparation before the servers start, and
-            `workload=None` turns the system's usual clients off.
+        options: See `Options`.  `kinds` names the faults that need preparation before the servers start,
+            `spares` is the number of hosts for servers that join, and `workload=None` turns the system's usual clients
+            off.
     """
 
     def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
@@ -172,12 +174,17 @@ class Cluster:
         plan = Plan(seed=self._facts["seed"], workload=msgspec.convert(self._facts["workload"], WorkloadPlan))
         if plan.workload.custom_client:
             port = custom.load(plan.workload.custom_client, "workload").port
-            endpoints = dict(zip(self._facts["servers"], self.endpoints(port), strict=True))
-            self._workload = custom.workload_of(plan, endpoints, self._operations)
+            endpoints = {host: self.endpoint(host, port) for host in self._facts["servers"]}
+            self._workload = custom.workload_of(plan, endpoints, self._operations, self._is_member)
             try:
                 self._workload.start()
             except UsageError as error:  # the servers' logs often say why they refuse a client
                 raise self._misuse(error.message, error.remedy) from None
+
+    def _is_member(self, host: str) -> bool:
+        with contextlib.suppress(HarnessError, UsageError):  # the cluster has ended, and `close` says why
+            return not self._facts["members_can_change"] or host in self.members()
+        return True
 
     def close(self, error: BaseException | None = None) -> None:
         """Heal the cluster, let it converge, stop it, and judge its history.  Later calls do nothing.
@@ -289,7 +296,7 @@ class Cluster:
 
     @property
     def hosts(self) -> list[str]:
-        """The names of all hosts."""
+        """The names of all hosts, the spare ones last.  See also `members`."""
         return list(self._fact("hosts"))
 
     @property
@@ -492,6 +499,70 @@ class Cluster:
             proxy.post("undo", number=number, at_once=True)
             raise
 
+    # ---- changes of membership ---------------------------------------------------------------------------------------
+
+    def members(self) -> list[str]:
+        """List the members, without waiting.
+
+        Returns:
+            The hosts of the voters and the learners, in the order of `hosts`.  A server counts from the start of its
+            addition until its removal has succeeded.  With a lease, the servers of the store.
+        """
+        return list(self._call("members"))
+
+    def add_member(self, host: str = "spare", *, join: Literal["voter", "learner"] | None = None) -> str:
+        """Add a server with empty data, and return when a majority lists it as a voter.
+
+        Like the other changes, it is never undone.  If the system refuses it until the deadline, or its outcome stays
+        unknown, it raises HarnessError.
+
+        Args:
+            host: A spare host, or one whose server was removed.  Default: the next spare one.
+            join: "learner" joins without a vote, and is then promoted.  Default: as the system documents it.
+
+        Returns:
+            The host of the new member.
+        """
+        return self._change("add-member", host, join=join)[0]
+
+    def remove_member(self, target: str = "follower", *, removed: Removed = "stopped") -> str:
+        """Remove a server, and return when a majority no longer lists it.  See `add_member`.
+
+        Args:
+            target: A host, or a target such as "leader".
+            removed: "stopped" stops the server afterwards, and "running" leaves it running.  "returns" stops it first,
+                and starts it again with its old data.  To keep it away for longer, use `fault`.
+
+        Returns:
+            The host of the removed server.
+        """
+        return self._change("remove-member", target, removed=removed)[0]
+
+    def replace_member(
+        self,
+        target: str = "follower",
+        *,
+        onto: Literal["spare", "same"] = "spare",
+        join: Literal["voter", "learner"] | None = None,
+        removed: Removed = "stopped",
+    ) -> str:
+        """Replace a server with one that has empty data, in the order that the system documents.  See `add_member`.
+
+        Args:
+            target: A host, or a target such as "leader".
+            onto: Where the new server runs: on the next "spare" host, or on the "same" one.
+            join: As for `add_member`.
+            removed: As for `remove_member`.
+
+        Returns:
+            The host of the new member.
+        """
+        return self._change("replace-member", target, onto=onto, join=join, removed=removed)[-1]
+
+    def _change(self, kind: str, target: str, **params: Any) -> tuple[str, ...]:
+        with self.fault(kind, target, **{name: value for name, value in params.items() if value is not None}) as fault:
+            return fault.hosts
+
     # ---- your own clients --------------------------------------------------------------------------------------------
 
     def endpoint(self, host: str, port: int | None = None) -> Endpoint:
@@ -507,15 +578,15 @@ class Cluster:
         return Endpoint(self._call("endpoint", **self._as_json({"host": host, "port": port})))
 
     def endpoints(self, port: int | None = None) -> list[Endpoint]:
-        """Make all servers reachable for clients on this machine.
+        """Make all members reachable for clients on this machine.
 
         Args:
             port: The port on the host.  Default: the system's port for clients.
 
         Returns:
-            The `endpoint` of each server, in the order of `hosts`.  With a lease, those of the store.
+            The `endpoint` of each of the `members`, in that order.  With a lease, those of the store.
         """
-        return [self.endpoint(host, port) for host in self._fact("servers")]
+        return [self.endpoint(host, port) for host in self.members()]
 
     def note(self, text: str) -> None:
         """Write a line into the history.  The report shows it on the timeline.

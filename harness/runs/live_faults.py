@@ -14,17 +14,18 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services
+from onethrone.harness.plan.schema import Plan, all_hosts, host_names, hosts_of_services
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import SEED_MAX, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import ENDLESS_S
+from onethrone.nemesis.kinds.members import MemberKind
 from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
-from onethrone.nemesis.targets import REPORTER, TARGETS
+from onethrone.nemesis.targets import REPORTER, TARGETS, ClusterView
 
 UNANNOUNCED = "it has to be prepared before the servers start"
 WORDS = tuple(word for word in TARGETS if word != REPORTER)
@@ -117,6 +118,17 @@ class LiveFaults:
         if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}, self.capabilities.values()):
             raise UsageError("\n".join(together))
 
+    def check_change(self, fault: Fault, view: ClusterView) -> None:
+        """Raises UsageError if the fault changes the members, and the host for that is missing or has the wrong role."""
+        if not isinstance(kind := KINDS[fault.kind], MemberKind):
+            return
+        if kind.takes_spare(fault) and not view.spares:
+            remedy = f"Ask for more when you create the cluster: spares={len(self._ensemble.spares) + 1}."
+            raise UsageError(f"{fault.kind} needs a spare host, and none is left", remedy=remedy)
+        host = target_lists.host_of(fault.targets)
+        if host in view.hosts and (host in view.servers) != kind.removes:
+            raise UsageError(f"{host} is {'not a member' if kind.removes else 'a member already'}", where=fault.kind)
+
     def storm(self, kinds: Collection[str], number: int, damaged: str = "") -> Schedule:
         """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError.
 
@@ -150,15 +162,16 @@ class LiveFaults:
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:
-        target = target if target in (*WORDS, *self._hosts) else hosts_of_services(self.plan).get(target, target)
+        hosts = all_hosts(self.plan)
+        target = target if target in (*WORDS, *hosts) else hosts_of_services(self.plan).get(target, target)
         if target in self.plan.nemesis.never:
             raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
-        if target in self._hosts:
+        if target in hosts:
             return target_lists.name_of(target)
         if target not in WORDS:
             raise UsageError(
                 f"there is no host or target {target!r}",
-                remedy=f"The hosts are {join_names(list(self._hosts))}. The targets are: {', '.join(WORDS)}.",
+                remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(WORDS)}.",
             )
         return target
 

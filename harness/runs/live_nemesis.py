@@ -27,6 +27,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -128,6 +129,8 @@ class LiveNemesis(NemesisDriver):
         self._zero_ns = recorder.now()
         self._changed = threading.Condition(self._lock)
         self._saving = threading.Lock()
+        self._changing = threading.Lock()
+        """Held during a change of members, so that the next one chooses its host afterwards."""
         self._by_part: dict[str, _Tracked] = {}
         self._walkers: dict[str, _Walker] = {}
         """By the id of a fault that has a length of its own; "" is the storm's."""
@@ -182,6 +185,11 @@ class LiveNemesis(NemesisDriver):
             self._live_faults.check_kinds([kind])
             self._live_faults.prepare([request])
         self._own.cancel = self._interruption
+        with self._changing if KINDS[kind].changes_members else nullcontext():
+            return self._start_verified(request, for_s)
+
+    def _start_verified(self, request: Fault, for_s: float | None) -> StartedFault:
+        kind = request.kind
         self._await_targets(request)
         self._await_servers()
         if self._own.cancel.is_set():
@@ -318,6 +326,7 @@ class LiveNemesis(NemesisDriver):
             view = self._view()
             fault = replace(request, id=f"f{self._requests + 1}", for_s=request.for_s or DURATION_MAX_S)
             protected = frozenset(self._live_faults.plan.nemesis.never)
+            self._live_faults.check_change(fault, view)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
             self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
             if not resolved.hosts:

@@ -17,6 +17,7 @@ import msgspec
 from onethrone.checker.history import OpType
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.checks import has_changing_members
 from onethrone.harness.plan.schema import hosts_of_services
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
@@ -53,7 +54,8 @@ class Session:
         phases = self._phases
         return {
             "hosts": list(phases.names),
-            "servers": phases.servers,
+            "servers": [host for host in phases.names if host not in phases.run_op.candidates],
+            "members_can_change": has_changing_members(phases.plan, phases.system),
             "folder": str(phases.folder.path.absolute()),
             "seed": phases.plan.seed,
             "promises": phases.plan.promises or (),
@@ -75,6 +77,9 @@ class Session:
 
     def status(self, group: str | None) -> dict[str, tuple[str, int | None]]:
         return self._status.of_hosts(self._status.find_group(group))
+
+    def members(self) -> list[str]:
+        return list(self._phases.servers)
 
     def leader(self, group: str | None, other_than: list[str], timeout_s: float) -> str:
         other_than = list(map(self._host, other_than))
@@ -192,17 +197,17 @@ class Session:
             write_verdict(folder, Progress(quiet=True))
 
     @functools.cached_property
-    def _members(self) -> dict[str, str]:
+    def _services(self) -> dict[str, str]:
         return hosts_of_services(self._phases.plan)
 
     def _host(self, name: str) -> str:
         """The host of this name, or that of this member of a Compose file."""
         if name in self._phases.names:
             return name
-        if name not in self._members:
+        if name not in self._services:
             remedy = f"The hosts are {join_names([*self._phases.names])}."
             raise UsageError(f"there is no host {name!r}", remedy=remedy)
-        return self._members[name]
+        return self._services[name]
 
     def _check_open(self) -> None:
         if self.closing.is_set():

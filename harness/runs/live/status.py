@@ -80,12 +80,17 @@ class ClusterStatus:
         return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
+        if not self._monitor.is_member(host):
+            return ("removed" if host in self._monitor.view().removed else "spare"), None
         if not self._monitor.all_running([host]):
             return "down", None
         if self._monitor.is_paused(host):
             return "paused", None
         if host in self._candidates:
             return ("acting" if host in self._monitor.acting() else "waiting"), None
+        return self._as_reported(host, group)
+
+    def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:
         reports = self._reports(host, group)
         first = next(iter(reports.values()), None)
         epoch = first.epoch if first and len(reports) == 1 else None

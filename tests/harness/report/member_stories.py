@@ -36,7 +36,12 @@ class Changing(Story):
         """One step, in a fault of its own, which is answered after 200 ms."""
         kind = "remove-member" if action == "remove" else "add-member"
         value = {"fault": name, "hosts": [host], "targets": [host], "effects": [], "evidence": {host: {"done": True}}}
-        for step, type, after in [("start", "invoke", 0), ("start", "ok", 0.3), ("stop", "invoke", 0.4), ("stop", "ok", 0.4)]:
+        for step, type, after in [
+            ("start", "invoke", 0),
+            ("start", "ok", 0.3),
+            ("stop", "invoke", 0.4),
+            ("stop", "ok", 0.4),
+        ]:
             self.add("nemesis", type, kind, value | {"step": step}, at=at + after)
         change = {"change": f"{name}.1", "action": action, "host": host, "fault": name, "empty": "add" in action}
         self.add("controller", "invoke", "reconfigure", change, at=at)
