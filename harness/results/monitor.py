@@ -149,6 +149,12 @@ class ClusterMonitor:
         """False for a spare host, and for a removed server.  Candidates for a lease count as members."""
         return host in self._servers
 
+    def may_be_removed(self, host: str) -> bool:
+        """Whether a host's server is no member, or its removal is under way."""
+        with self.lock:
+            is_leaving = any((change.host, change.action) == (host, "remove") for change in self.membership.undecided)
+            return is_leaving or not self.is_member(host)
+
     def _update_candidate(self, host: str, f: str) -> None:
         if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
             self._acting.saw_wait(host, self._recorder.now())

@@ -320,8 +320,9 @@ class Deployment:
         self._unstarted.discard(host)
         self._define([host], deadline_s, empty=is_used and bool(spec.data_dir or not spec.before_join))
         if spec.before_join:
-            command = self._cluster.privilege[host] + release.with_programs(host, spec.before_join)
-            self._cluster.remotes[host].run(command, deadline_s=deadline_s, input=self._init_output)
+            remote = self._cluster.remotes[host]
+            command = remote.limited(deadline_s, *release.with_programs(host, spec.before_join))
+            remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
         self._resting.discard(host)
         self._request_all({host: Request(do="start")}, deadline_s)
 

@@ -300,7 +300,7 @@ class Intake:
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words
             design += "; its policy restarts it" * stopped.restarts
-            context = ", and we did not stop it" if self._monitor.is_member(host) else " after its removal"
+            context = " on its removal" if self._monitor.may_be_removed(host) else ", and we did not stop it"
             self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
