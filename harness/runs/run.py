@@ -347,7 +347,7 @@ class _Run:
         ):
             name = folder.path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
             directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
-            system, ensemble = self.create_system(cluster, directory)
+            system, ensemble = self.create_system(cluster, directory, fixed_schedule)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
             run_schedule.check_latency(plan, capabilities)
             faults: Schedule | LiveFaults
@@ -461,12 +461,16 @@ class _Run:
         problems = " ".join("; ".join(self.still_broken).split())
         return f"STILL BROKEN: {problems}. Repair that by hand, then run `{shlex.join(heal)}`."
 
-    def create_system(self, cluster: Cluster, directory: str) -> tuple[System, Ensemble]:
+    def create_system(self, cluster: Cluster, directory: str, schedule: Schedule | None) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, cluster, directory)
-        ensemble = dataclasses.replace(ensemble_of(self.plan, nodes_of(cluster, directory)), owners=cluster.book.owners)
+        ensemble = dataclasses.replace(
+            ensemble_of(self.plan, nodes_of(cluster, directory)),
+            owners=cluster.book.owners,
+            changes_members=run_schedule.may_change_members(self.plan, schedule),
+        )
         return system_of(self.plan, ensemble), ensemble
 
 

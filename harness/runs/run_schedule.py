@@ -145,6 +145,12 @@ def _spares_needed(plan: Plan) -> int:
         return 0
 
 
+def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
+    """The value of `Ensemble.changes_members`.  `schedule` is the plan's, unless it is drawn or the cluster is live."""
+    kinds = plan.nemesis.kinds if schedule is None else [fault.kind for fault in schedule.faults]
+    return plan.hosts.spares is not None or any(KINDS[kind].changes_members for kind in kinds)
+
+
 def _read_schedule(plan: Plan) -> Schedule:
     return written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan))
 
