@@ -146,3 +146,13 @@ def test_final_operations_have_to_succeed_somewhere(refusing: set[str], monkeypa
     assert workload.final(120) == dict.fromkeys(refusing, "not the leader")
     assert sum(row.type == "fail" for row in rows) == 2 * len(refusing)
     assert bool(workload.errors) == (len(refusing) == 2)
+
+
+def test_a_host_has_workers_only_while_its_server_is_a_member() -> None:
+    rows, members = list[Row](), {"n1"}
+    operations = CustomOperations(lambda *fields: rows.append(Row(*fields)))
+    workload = CustomWorkload(Puts, ENDPOINTS, operations, rate_per_s=200, is_member=members.__contains__)
+    run_until(workload, lambda: len(rows) > 20)
+    assert {row.server for row in rows} == {"n1"}
+    members.add("n2")
+    run_until(workload, lambda: any(row.server == "n2" for row in rows))

@@ -250,3 +250,29 @@ def test_a_connection_that_fails_is_recorded_unless_we_are_to_blame(
         assert work.stop()
     ops = {(op.f, op.type, bool(op.error)) for op in read(tmp_path / "history.jsonl")}
     assert ops == ({("connect", "invoke", False), ("connect", "fail", True)} if is_a_try else set())
+
+
+def test_clients_and_final_reads_follow_the_members(tmp_path: Path) -> None:
+    members, path = {"n1"}, tmp_path / "history.jsonl"
+
+    def servers(since: int = 0) -> set[str | None]:
+        return {op.server for op in list(read(path))[since:]}
+
+    with Writer(path) as history:
+        clients, connect = Kept(), lambda *_: None
+        work = Workload(
+            ["n1", "n2"], clients, connect, history, time.monotonic_ns, rate_per_s=500, is_member=members.__contains__
+        )
+        work.start()
+        until(lambda: len(clients.written) > 20)
+        assert work.stop()
+        assert servers() == {"n1"}
+        work.start()
+        members.add("n2")
+        members.remove("n1")
+        written = len(clients.written)
+        until(lambda: len(clients.written) > written + 20)
+        assert work.stop()
+        count = len(list(read(path)))
+        assert work.read_all(30) == {}
+    assert servers(count) == {"n2"}

@@ -267,3 +267,24 @@ def test_the_watchdog_deletes_the_copies(injector: Injector) -> None:
     injector.change("wipe")
     assert watchdog.heal(injector.watchdog_state, 0.0) == []
     assert not os.path.exists(injector.host.data_copies)
+
+
+def test_a_new_server_on_a_used_host_starts_empty_and_is_held_by_the_faults_of_the_old_one(injector: Injector) -> None:
+    injector.start()
+    injector.change("truncate", bytes=10)
+    new = injector.host.servers["server"].definition | {"argv": ["sh", "-c", f"touch new; {IDLE}"]}
+    injector.ask("stop")
+    injector.ask("define", server=new, empty=True)
+    assert (os.listdir(injector.data), injector.copies()) == (["myid"], [])
+    assert injector.ask("start")["held_down_by"] == ["f1"]
+    assert "on_probation" not in injector.ask("undo", fault="f1")
+    wait_for((injector.run / "new").exists, "the new server runs")
+    with pytest.raises(Refused, match="runs already"):
+        injector.ask("define", server=new, empty=True)
+
+
+def test_the_end_of_a_fault_starts_no_server_that_is_only_defined(injector: Injector) -> None:
+    injector.ask("define", server={"argv": ["sh", "-c", IDLE]})
+    injector.ask("kill", fault="f1")
+    injector.ask("undo", fault="f1")
+    assert (injector.runs(), injector.content()) == (False, LOG)

@@ -1,0 +1,163 @@
+"""Spare hosts: how many a run gets, and who counts as a member while servers come and go."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.schema import Reconfigure
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, system_of
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.cluster import spec_with_services
+from onethrone.harness.runs.dry_run import dry_run
+from onethrone.harness.runs.options import plan_of
+from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.limits import Limits, within
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import NemesisScheduler
+from onethrone.nemesis.targets import ClusterView
+
+ADD, REMOVE = {"kind": "add-member"}, {"kind": "remove-member"}
+VIEW = ClusterView(("n1", "n2", "n4"), leader="n1", removed=("n3",), spares=("n5", "n6"))
+
+
+@pytest.fixture
+def resources() -> Iterator[contextlib.ExitStack]:
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+def planned(resources: contextlib.ExitStack, **options: Any) -> Plan:
+    return plan_of(Options(system="etcd", seed=1) | options, resources, dry_run=True)[0]  # type: ignore[operator]
+
+
+@pytest.mark.parametrize(
+    ("options", "members", "spares"),
+    [
+        ({"hosts": "lab:3", "schedule": [REMOVE, ADD | {"targets": "removed"}]}, "n1 n2 n3", ""),
+        ({"hosts": "lab:3", "schedule": [ADD, ADD]}, "n1 n2 n3", "n4 n5"),
+        ({"hosts": "lab:3", "schedule": [ADD], "spares": 2}, "n1 n2 n3", "n4 n5"),
+        ({"hosts": "containers:5", "schedule": [ADD]}, "n1 n2 n3 n4 n5", "n6"),
+        ({"hosts": "a,b,c,d,e", "schedule": [ADD]}, "a b c d", "e"),
+        ({"hosts": "a,b,c,d,e", "schedule": [ADD | {"targets": "host:d"}]}, "a b c", "d e"),
+        ({"hosts": "n1,n2,n3,n4", "schedule": [ADD | {"targets": "n4"}]}, "n1 n2 n3", "n4"),
+    ],
+)
+def test_a_run_gets_the_spares_that_its_schedule_needs(
+    options: dict[str, Any], members: str, spares: str, resources: contextlib.ExitStack
+) -> None:
+    plan = planned(resources, **options)
+    entries = run_schedule.run_op_value(plan, system_of(plan), ensemble_of(plan))["ensemble"]
+    roles = dict.fromkeys(members.split(), "participant") | dict.fromkeys(spares.split(), "spare")
+    assert {host: entry["role"] for host, entry in entries.items()} == roles
+    assert list(spec_with_services(plan).names) == list(roles)
+    assert run_schedule.with_spares(plan) == plan
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"hosts": "a,b,c,d", "schedule": [ADD, ADD]}, "needs 2 spare hosts besides 3 members, and there are 4 hosts"),
+        ({"hosts": "a,b,c", "spares": 3}, "no member is left"),
+        ({"hosts": "a,b,c,d", "spares": 2}, "at least 3 participants"),
+        ({"hosts": "lab:3", "spares": 1, "system": "onethrone"}, "the members of onethrone cannot change"),
+    ],
+)
+def test_impossible_spares_are_refused(options: dict[str, Any], error: str, resources: contextlib.ExitStack) -> None:
+    with pytest.raises(UsageError, match=error):
+        planned(resources, **options)
+
+
+def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(
+    resources: contextlib.ExitStack,
+) -> None:
+    options = {"kinds": "replace-member,kill", "time_limit_s": 600}
+    in_lab, on_own = (planned(resources, hosts=hosts, **options) for hosts in ("lab:3", "a,b,c,d"))
+    assert dry_run(in_lab).schedule.spares == in_lab.hosts.spares
+    assert len(all_hosts(in_lab)) > len(all_hosts(on_own))
+    assert (host_names(on_own), dry_run(on_own).schedule.spares) == (("a", "b", "c"), 1)
+    assert "no spare host is left" in dry_run(on_own).text
+
+
+def test_a_campaign_takes_the_rest_of_an_ensemble_as_spares(tmp_path: Path) -> None:
+    (tmp_path / "plan.toml").write_text(
+        '[[targets]]\nsystem = "etcd"\nservers = [3]\n[hosts]\nensembles = ["a,b,c,d,e"]\n'
+        '[fault_sets]\nchanges = ["add-member", "kill"]\nkills = ["kill"]\n'
+    )
+    plan = campaigns.read(tmp_path / "plan.toml")
+    hosts = campaigns.hosts_of(plan, "a,b,c,d,e", 3)
+    runs = [campaigns.run_plan(plan, hosts, plan.targets[0], name, 0, "") for name in ("changes", "kills")]
+    assert [("".join(host_names(run)), "".join(all_hosts(run))) for run in runs] == [("abc", "abcde"), ("abc", "abc")]
+
+
+def test_the_monitor_follows_the_members(tmp_path: Path) -> None:
+    hosts = ("n1", "n2", "n3", "n4")
+    with contextlib.closing(Recorder(tmp_path / "history.jsonl")) as recorder:
+        monitor = ClusterMonitor(recorder, hosts, (), Progress(quiet=True), spares=["n4"])
+        for host in hosts[:3]:
+            monitor.report(host, "started", {}, controller_ns=0)
+            role = "LEADING" if host == "n1" else "FOLLOWING"
+            monitor.report(host, "state", {"role": role, "leader": 1, "epoch": 1}, controller_ns=0)
+        assert (monitor.view().servers, monitor.view().spares, monitor.converged(hosts)) == (hosts[:3], ("n4",), True)
+
+        add = Reconfigure("f1.1", "add-learner", "n4", empty=True)
+        monitor.note_change("invoke", add)
+        assert (monitor.view().servers, monitor.view().observers, monitor.absent()) == (hosts, {"n4"}, {"n4"})
+        monitor.note_change("fail", add)
+        assert (monitor.view().servers, monitor.view().spares, monitor.converged(hosts)) == (hosts[:3], (), True)
+
+        remove = Reconfigure("f2.1", "remove", "n3")
+        monitor.note_change("invoke", remove)
+        monitor.report("n3", "stopped", {"how": "exit", "code": 0}, controller_ns=0)
+        assert (monitor.is_member("n3"), monitor.may_be_removed("n3"), monitor.converged(hosts)) == (True, True, False)
+        monitor.note_change("ok", remove)
+        assert (monitor.view().removed[0], monitor.absent(), monitor.converged(hosts)) == ("n3", set(), True)
+        assert monitor.membership.undecided == [remove]
+        for host in hosts[:2]:
+            monitor.report(host, "members", {"voters": ["n1", "n2"]}, controller_ns=0)
+        assert monitor.membership.undecided == []
+
+
+@pytest.mark.parametrize(
+    ("targets", "hosts"),
+    [("all", "n1 n2 n4"), ("followers", "n2 n4"), ("spare", "n5"), ("removed", "n3"), ("n6, n3", "n6 n3")],
+)
+def test_a_role_means_members_and_a_name_any_host(targets: str, hosts: str) -> None:
+    assert list(resolve(Fault("f1", "kill", 0.0, 1.0, targets), VIEW, 0).hosts) == hosts.split()
+
+
+@pytest.mark.parametrize(("shape", "targets"), [("isolate", "leader"), ("isolate", "removed"), ("halves", "")])
+def test_no_server_that_joins_can_bridge_a_partition(shape: str, targets: str) -> None:
+    grudge = resolve(Fault("f1", "partition", 0.0, 1.0, targets, shape), VIEW, 0).grudge
+    alone = max(grudge, key=lambda host: len(grudge[host]))
+    assert {alone, *grudge[alone]} == set(grudge) == set(VIEW.hosts)
+    assert alone in (VIEW.removed if targets == "removed" else VIEW.servers)
+
+
+@pytest.mark.parametrize("shape", ["link", "bridge", "majorities-ring"])
+def test_a_partial_cut_is_among_the_members(shape: str) -> None:
+    faults = [resolve(Fault("f1", "partition", 0.0, 1.0, "", shape), VIEW, seed) for seed in range(10)]
+    assert {host for fault in faults for host in fault.hosts} == set(VIEW.servers)
+
+
+def test_only_members_count_against_max_down() -> None:
+    faults = (
+        Fault("f1", "partition", 0.0, 5.0, "followers", "split"),
+        Fault("f2", "kill", 1.0, 1.0, "removed"),
+        Fault("f3", "kill", 2.0, 1.0, "follower"),
+    )
+    schedule, limits = Schedule.storm_only(faults, servers=3, end_s=5.0), Limits(max_down=1)
+    assert list(within(schedule, limits, VIEW.servers, spares=VIEW.spares)[1]) == ["f3"]
+    scheduler = NemesisScheduler(schedule, limits)
+    starts = [scheduler.on_due(entry, VIEW)[-1] for entry in scheduler.timeline() if entry.step == "start"]
+    assert [type(command).__name__ for command in starts] == ["Dispatch", "Dispatch", "RecordOp"]
