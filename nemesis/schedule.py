@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis import SEED_MAX, target_lists
+from onethrone.nemesis import SEED_MAX, possible_changes, target_lists
 from onethrone.nemesis.faults import CONVERGED, KINDS, WHEN_BOUNDS, Fault
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
@@ -196,8 +196,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """The schedule with only these of its faults.
 
         The wait before one that is left out passes to the next, and its targets to the faults that refer to it.
+        Faults that need a change of membership are left out with it (`nemesis.possible_changes`).
         """
-        ids = {fault.id for fault in faults}
+        ids = self._possible({fault.id for fault in faults})
         kept: list[Fault] = []
         waited_s, after, before_s = dict(self.waited_s), "", 0.0
         for fault in with_heirs(self.faults, ids):
@@ -210,6 +211,18 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                 waited_s[f"{fault.id}.start"] = round(before_s, 3)
             after, before_s = "", 0.0
         return msgspec.structs.replace(self, faults=tuple(kept), waited_s=waited_s)
+
+    def _possible(self, ids: set[str]) -> set[str]:
+        """Those of these faults that are as possible without the others as with them."""
+        if not any(KINDS[fault.kind].changes_members for fault in self.faults if fault.id not in ids):
+            return ids
+        voters = possible_changes.voters_to_keep(self.faults, self.servers)
+        kept = [fault for fault in with_heirs(self.faults, ids) if fault.id in ids]
+        lost = possible_changes.lost_with(self.faults, ids) or (
+            possible_changes.impossible(kept, self.servers, voters_min=voters).keys()
+            - possible_changes.impossible(self.faults, self.servers).keys()
+        )
+        return self._possible(ids - lost) if lost else ids
 
     def for_lease(self, lease_s: float) -> Schedule:
         """The schedule with all its times scaled from `lease_time_s` to this lease.  It stays if either is 0."""

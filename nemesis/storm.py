@@ -41,6 +41,7 @@ The rules:
     drawn as without them.
 14. Faults of names have rounds of their own (`nemesis.name_rounds`): one before every third burst, from the second on;
     before each, if there are few other kinds.  The other rounds are drawn as without them.
+15. Changes of membership have rounds of their own, too (`nemesis.member_rounds`): one before each burst.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -59,8 +60,10 @@ from onethrone.nemesis import name_rounds, pairs
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, STEP_DOWN, TBF
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.member_rounds import MEMBER_KINDS, REMOVE, Changes, MemberRounds
 from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
 from onethrone.nemesis.pairs import Pair
+from onethrone.nemesis.possible_changes import VOTERS_MIN
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
@@ -124,6 +127,8 @@ def alone() -> list[FaultTemplate]:
 def of_one_server(kind: str) -> list[FaultTemplate]:
     """The templates of a kind that can hit any one server at an instant.  Their targets are yet to be chosen."""
     of_kind = KINDS[kind]
+    if of_kind.changes_members:
+        return []
     templates = [*of_kind.deposing, *of_kind.others] if of_kind.others else []  # the rest are several faults in a row
     if of_kind.shaped:
         return [each if each.shape in SHAPES_THAT_WAIT else each._replace(shape="isolate") for each in templates]
@@ -160,16 +165,17 @@ def _is_for_leaders(kind: str) -> bool:
 def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
     """The faults with the ids f1, f2 and so on.  All that change data are aimed at the same server (rule 11).
 
-    `damaged` is the id of an earlier fault that changed data, if there is one.  The partner of a fault of names still
-    refers to that fault.
+    `damaged` is the id of an earlier fault that changed data, if there is one.  The partner of a fault of names, or
+    of a change, still refers to that fault.
     """
     renamed = []
     references: dict[str, str] = {}
     for index, fault in enumerate(faults, 1):
         damages = bool(KINDS[fault.kind].alone)
-        targets = f"@{damaged}" if damages and damaged else references.get(fault.targets, fault.targets)
+        name, dot, position = fault.targets.partition(".")
+        targets = f"@{damaged}" if damages and damaged else references.get(name, name) + dot + position
         renamed.append(replace(fault, id=f"{prefix}{index}", targets=targets))
-        if fault.kind in NAME_KINDS:
+        if fault.kind in NAME_KINDS + MEMBER_KINDS:
             references[f"@{fault.id}"] = f"@{prefix}{index}"
         damaged = damaged or (renamed[-1].id if damages else "")
     return tuple(renamed)
@@ -234,7 +240,7 @@ class Variety(NamedTuple):
     prefer: Sequence[str] = ()
 
 
-USUAL_PACE, NO_VARIETY = Pace(), Variety()
+USUAL_PACE, NO_VARIETY, USUAL_CHANGES = Pace(), Variety(), Changes()
 
 
 def draw(
@@ -248,6 +254,7 @@ def draw(
     variety: Variety = NO_VARIETY,
     tolerated_failures: int | None = None,
     isolate_leader: bool | None = None,
+    changes: Changes = USUAL_CHANGES,
 ) -> Schedule:
     """Draw a schedule.
 
@@ -261,6 +268,7 @@ def draw(
         variety: How often rules 4, 9 and 13 apply.
         tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
         isolate_leader: Whether rule 10 applies.  Default: if partitions are among the kinds.
+        changes: Which changes of membership are possible.
 
     Raises:
         ScheduleError: A kind is unknown or unsupported, there are too few servers, or the time is too short.
@@ -271,12 +279,15 @@ def draw(
     _check_duration(duration_s, pace)
     requested, detect_s = kinds or default_kinds(), pace.detect_s
     allowed = [name for name, kind in KINDS.items() if name in requested and kind.works_with(capabilities)]
+    changing = MemberRounds(random.Random(f"members {seed} {servers}"), allowed, servers, changes, detect_s)
+    fewest = VOTERS_MIN if REMOVE in allowed else servers
+    allowed = [name for name in allowed if name not in MEMBER_KINDS]
     usable = [name for name in allowed if name not in NAME_KINDS]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {usable}")
 
     isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
     tolerated = (servers - 1) // 2 if tolerated_failures is None else tolerated_failures
-    last = _permanent(rng, usable, tolerated, isolate_leader)
+    last = _permanent(rng, usable, tolerated if fewest == servers else min(tolerated, 1), isolate_leader)
     majority_s, full_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
@@ -287,6 +298,8 @@ def draw(
         rounds = _with_names(random.Random(f"names {seed} {servers}"), rounds, allowed, pace, duration_s)
     if variety.prefer:
         rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, allowed, detect_s, variety)
+    if asked := [name for name in kinds if name in MEMBER_KINDS]:
+        rounds = _with_changes(rounds, changing, asked, GAP * detect_s)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -503,6 +516,19 @@ def _with_names(
     for round_ in rounds:
         if round_.burst and next(turns) and (faults := paired.next()):
             yield Round(faults, GAP * pace.detect_s, alone=True)
+        yield round_
+
+
+def _with_changes(rounds: Iterator[Round], changing: MemberRounds, kinds: list[str], gap_s: float) -> Iterator[Round]:
+    """The rounds, and those of rule 15.  Raises ScheduleError if no change is possible."""
+    if not changing.is_possible:
+        raise ScheduleError(
+            f"no {' or '.join(kinds)} can be drawn: a storm keeps {VOTERS_MIN} voters, and a new server needs a spare "
+            "host; start with more hosts, or draw add-member too"
+        )
+    for round_ in rounds:
+        if round_.burst and (faults := changing.next()):
+            yield Round(faults, gap_s, alone=True)
         yield round_
 
 

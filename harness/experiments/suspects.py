@@ -6,6 +6,7 @@ A run on hosts takes up to minutes, so `harness.experiments.shrink` tries these 
 2.  The faults that the story of the violation blames, and then the bursts that they belong to.
 3.  The same for the run's first violation, from which the worst one may follow; and then the bursts of both.
 4.  The last burst before each of the two, and then everything before the first.
+5.  Each of these with the changes of membership before it, which decide whom its faults hit.
 
 A *burst* here is a chain of faults that overlap.  `condensed` then removes the idle time from a schedule.
 
@@ -27,7 +28,7 @@ from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.story import story_of
 from onethrone.harness.shrink.passes import replaced
-from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.schedule import Schedule
 
 GAP_S = 1.0
@@ -67,8 +68,17 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, promise: str)
     guesses.append(_with_their_bursts(schedule, frozenset().union(*blamed)))
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
+    guesses = [each for guess in filter(None, guesses) for each in _with_earlier_changes(schedule, guess)]
     codes = {violation.promise: violation.code for violation in reversed(verdict.worst_first)}
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
+
+
+def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[frozenset[str]]:
+    """The guess, if it is possible by itself; then the guess with all changes up to its last fault."""
+    faults = [fault for fault in schedule.faults if fault.id in ids]
+    changes = (fault for fault in schedule.faults if KINDS[fault.kind].changes_members)
+    whole = ids | {change.id for change in changes if change.at_s <= faults[-1].at_s}
+    return [ids, whole] if len(schedule.only(faults).faults) == len(faults) else [whole]
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:

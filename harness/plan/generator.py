@@ -33,6 +33,7 @@ def draw(
     restart_s: float = 0.0,
     variety: storm.Variety = storm.NO_VARIETY,
     isolate_leader: bool | None = None,
+    changes: storm.Changes = storm.USUAL_CHANGES,
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
@@ -53,6 +54,7 @@ def draw(
         variety=variety,
         tolerated_failures=run_op.quorums().tolerated_failures(),
         isolate_leader=isolate_leader,
+        changes=changes,
     )
 
 

@@ -15,6 +15,7 @@ import msgspec
 from onethrone.harness.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.possible_changes import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.targets import REPORTER
 from onethrone.nemesis.timeline import timed
@@ -39,9 +40,13 @@ def fault_by_id(schedule: Schedule, id_: str) -> Fault:
 def replaced(schedule: Schedule, **fields: object) -> Schedule | None:
     """The schedule with other fields, and without the waits that a run recorded; None if the result is not valid."""
     try:
-        return parse(msgspec.structs.replace(schedule, waited_s={}, **fields).to_json())
+        new = parse(msgspec.structs.replace(schedule, waited_s={}, **fields).to_json())
     except ScheduleError:
         return None
+    if not any(KINDS[fault.kind].changes_members for fault in schedule.faults):
+        return new
+    lost = impossible(new.faults, new.servers, voters_min=voters_to_keep(schedule.faults, schedule.servers))
+    return None if lost.keys() - impossible(schedule.faults, schedule.servers).keys() else new
 
 
 def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | None:
@@ -242,7 +247,7 @@ def kinds(schedule: Schedule, id_: str) -> Steps:
     """Simpler kinds, of those that need no parameters; a fault that had no targets or shape gets the simplest."""
     old = fault_by_id(schedule, id_)
     simpler = [kind for kind in KINDS.values() if kind.simplicity < KINDS[old.kind].simplicity]
-    for kind in sorted(simpler, key=lambda kind: kind.simplicity):
+    for kind in () if KINDS[old.kind].changes_members else sorted(simpler, key=lambda kind: kind.simplicity):
         if all(param.optional for param in kind.params.values()):
             shape = (old.shape or "isolate") if kind.shaped else ""
             targets_ = old.targets or "leader"
@@ -283,7 +288,7 @@ def triggers(schedule: Schedule, id_: str) -> Steps:
 def ends(schedule: Schedule, id_: str) -> Steps:
     """Give a permanent fault an end."""
     old = fault_by_id(schedule, id_)
-    if old.for_s is None and schedule.majority_at_s > old.at_s:
+    if old.for_s is None and not KINDS[old.kind].changes_members and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
         yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when the storm is"
 

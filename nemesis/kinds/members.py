@@ -38,6 +38,7 @@ PROCEDURE = "procedure"
 """The `by` of their requests, which no injector gets."""
 STOPPED, RUNNING, RETURNS = "stopped", "running", "returns"
 SAME = "same"
+MIN_VOTERS = "min_voters"
 
 _JOIN = Param(
     "a learner is promoted as soon as the system allows; by default as the system documents it",
@@ -50,6 +51,7 @@ _REMOVED = Param(
     choices=(STOPPED, RUNNING, RETURNS),
     optional=True,
 )
+_MIN_VOTERS = Param("the fault is skipped if it would leave fewer voters", 1, 99, optional=True, whole=True)
 
 
 class MemberKind(Kind):
@@ -88,7 +90,8 @@ class MemberKind(Kind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        return hosts[:1], {}
+        remaining = len(view.voters) + self.adds - self.removes
+        return hosts[:1] if remaining >= params.get(MIN_VOTERS, 0) else (), {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"down": list(hosts[:1])}] if params.get("removed") == RETURNS else []
@@ -139,7 +142,7 @@ class RemoveMember(MemberKind):
     synonyms = ("leave", "remove-node", "remove-server", "scale-down", "decommission")
     doc = "The server is removed from the cluster. It is then stopped, is left running, or comes back later."
     removes = True
-    params = {"removed": _REMOVED}
+    params = {"removed": _REMOVED, MIN_VOTERS: _MIN_VOTERS}
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
 
@@ -154,6 +157,7 @@ class ReplaceMember(MemberKind):
         "join": _JOIN,
         "removed": _REMOVED,
         "onto": Param("the host of the new server; by default a spare one", choices=(SPARE, SAME), optional=True),
+        MIN_VOTERS: _MIN_VOTERS,
     }
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
@@ -169,6 +173,7 @@ class ReplaceMember(MemberKind):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        hosts, _ = super().aim(params, hosts, view, rng)
         if params.get("onto") == SAME or not hosts:
             return hosts[:1], {}
         spares = [host for host in view.spares if host not in view.protected]

@@ -1,0 +1,147 @@
+"""Which faults of a schedule are impossible because of who is a member by then.
+
+The model.  Walk through the faults in the order of their starts, and assume that every change succeeds.  A server is
+known by its host, or only as "the one that f2 chose".  It is a *spare*, a *member*, *removed*, or *unknown*: once the
+leader has been removed, nobody can tell before the run whether n1 is still a member.  The rules:
+
+1.  Only a member can be removed or replaced, and the last one cannot be removed.
+2.  A member cannot be added.
+3.  The targets `spare` and `removed` need such a host.  A spare has no server to kill or pause.
+4.  What is unknown is possible.
+5.  A smaller schedule (`Schedule.only`) also lacks the faults that need one which it leaves out.  It has no fewer
+    voters than the original ever had, or `VOTERS_MIN`: a cluster of two fails for reasons of its own.
+
+Example: n4 is removed before it is added.
+
+    >>> faults = [Fault("f1", "remove-member", 1.0, None, "n4"), Fault("f2", "add-member", 2.0, None, "spare")]
+    >>> impossible(faults, 3)
+    {'f1': 'n4 is a spare host, which no earlier fault adds'}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from onethrone.nemesis import target_lists
+from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.kinds.members import MemberKind, spares_needed
+from onethrone.nemesis.targets import REMOVED, SPARE
+
+VOTERS_MIN = 3
+_MEMBER, _UNKNOWN = "member", "unknown"
+_CHOSEN = "@"
+"""Begins the name of a server that is known only by the fault that chose it."""
+
+
+def impossible(faults: Sequence[Fault], servers: int, hosts: Sequence[str] = (), voters_min: int = 1) -> dict[str, str]:
+    """By id, why a fault is impossible.  Later faults are judged as if it were left out.
+
+    Args:
+        faults: In the order of their starts.
+        servers: The number of members at the start.
+        hosts: All hosts, with the spares last.  By default those of a lab.
+        voters_min: The number of members that a removal must leave.
+    """
+    lab = [f"n{number}" for number in range(1, servers + spares_needed(faults, servers) + 1)]
+    roster = _Roster(hosts or lab, servers, voters_min)
+    return {fault.id: why for fault in faults if (why := roster.take(fault))}
+
+
+def voters_to_keep(faults: Sequence[Fault], servers: int) -> int:
+    """The number of voters that rule 5 leaves to a schedule that is made from this one."""
+    fewest = count = servers
+    for kind in filter(None, map(_change_kind, faults)):
+        count += kind.adds - kind.removes
+        fewest = min(fewest, count)
+    return max(1, min(VOTERS_MIN, fewest))
+
+
+def lost_with(faults: Sequence[Fault], kept: Collection[str]) -> set[str]:
+    """The ids of the kept faults that refer to what a left-out change did: to its new server, or to the freed host."""
+    gone = {fault.id: _change_kind(fault) for fault in faults if fault.id not in kept}
+    lost = set()
+    for fault in (fault for fault in faults if fault.id in kept):
+        own = _change_kind(fault)
+        for reference in filter(
+            None, (target_lists.reference_of(term.name) for term in target_lists.parse(fault.targets))
+        ):
+            kind = gone.get(reference.fault)
+            if kind and ((own and not own.removes) or (kind.adds and (not kind.removes or reference.position == 2))):
+                lost.add(fault.id)
+    return lost
+
+
+def _change_kind(fault: Fault) -> MemberKind | None:
+    kind = KINDS.get(fault.kind)
+    return kind if isinstance(kind, MemberKind) else None
+
+
+class _Roster:
+    """What is known of each server after the faults so far."""
+
+    def __init__(self, hosts: Sequence[str], servers: int, voters_min: int) -> None:
+        self._status = {host: _MEMBER if index < servers else SPARE for index, host in enumerate(hosts)}
+        self._aimed: dict[str, list[str]] = {}
+        self._count, self._removed, self._voters_min = servers, 0, voters_min
+
+    def take(self, fault: Fault) -> str:
+        """Applies the fault, or returns why it is impossible."""
+        names = [term.name for term in target_lists.parse(fault.targets)]
+        if SPARE in names and not self._having(SPARE):
+            return "no spare host is left"
+        if REMOVED in names and self._removed <= 0:
+            return "no removed server is left at that time"
+        servers = [server for index, name in enumerate(names) for server in self._servers(name, f"{fault.id}.{index}")]
+        kind = _change_kind(fault)
+        if why := self._refusal(fault, kind, servers):
+            return why
+        if kind and servers:
+            servers = self._change(fault, kind, servers[0])
+        self._aimed[fault.id] = servers
+        return ""
+
+    def _having(self, status: str) -> list[str]:
+        return [server for server, own in self._status.items() if own == status]
+
+    def _servers(self, name: str, choice: str) -> list[str]:
+        if reference := target_lists.reference_of(name):
+            servers = self._aimed.get(reference.fault, [])
+            servers = servers[reference.position - 1 : reference.position] if reference.position else servers
+            return servers or [_CHOSEN + choice]
+        if name in (SPARE, REMOVED):
+            return self._having(name)[:1] if name == SPARE else self._having(name)[-1:] or [_CHOSEN + choice]
+        if host := target_lists.host_of(name):
+            return [host]
+        self._status[_CHOSEN + choice] = _MEMBER
+        return [_CHOSEN + choice]
+
+    def _refusal(self, fault: Fault, kind: MemberKind | None, servers: Sequence[str]) -> str:
+        needs_server = kind.removes if kind else KINDS[fault.kind].effect in ("down", "paused")
+        for server in servers[:1] if kind else servers:
+            status, name = self._status.get(server), fault.targets if server.startswith(_CHOSEN) else server
+            if needs_server and status == SPARE:
+                return f"{name} is a spare host, which no earlier fault adds"
+            if kind and status == (REMOVED if kind.removes else _MEMBER):
+                return f"{name} is {'removed' if kind.removes else 'a member'} already"
+        if kind and not kind.adds and self._count <= self._voters_min:
+            return "it would remove the last member" if self._count == 1 else f"it would leave only {self._count - 1}"
+        return "no spare host is left" if kind and kind.takes_spare(fault) and not self._having(SPARE) else ""
+
+    def _change(self, fault: Fault, kind: MemberKind, server: str) -> list[str]:
+        """Returns the fault's hosts: the one that leaves, then the one that joins."""
+        joiner = self._having(SPARE)[0] if kind.takes_spare(fault) else server
+        self._count += kind.adds - kind.removes
+        self._removed += kind.removes - (kind.adds and self._status.get(joiner) != SPARE)
+        if kind.removes and (not kind.adds or joiner != server):
+            self._set(server, REMOVED, _MEMBER)
+        if kind.adds:
+            self._set(joiner, _MEMBER, "" if kind.removes or self._status.get(joiner) in (SPARE, REMOVED) else REMOVED)
+        return list(dict.fromkeys([server, joiner]))
+
+    def _set(self, server: str, status: str, doubted: str) -> None:
+        """Any server with the `doubted` status may be this one under another name."""
+        for other in self._having(doubted):
+            if server.startswith(_CHOSEN) or other.startswith(_CHOSEN):
+                self._status[other] = _UNKNOWN
+        self._status.pop(server, None)  # the one that was removed last comes last
+        self._status[server] = status
