@@ -39,6 +39,7 @@ PROCEDURE = "procedure"
 """The `by` of their requests, which no injector gets."""
 STOPPED, RUNNING, RETURNS = "stopped", "running", "returns"
 SAME = "same"
+MIN_VOTERS = "min_voters"
 
 _JOIN = Param(
     "a learner is promoted as soon as the system allows; by default as the system documents it",
@@ -51,6 +52,7 @@ _REMOVED = Param(
     choices=(STOPPED, RUNNING, RETURNS),
     optional=True,
 )
+_MIN_VOTERS = Param("the fault is skipped if it would leave fewer voters", 1, 99, optional=True, whole=True)
 
 
 class MemberKind(Kind):
@@ -90,6 +92,8 @@ class MemberKind(Kind):
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
         """A reference to a replacement means two hosts.  It is the member that leaves, and the other that joins."""
+        if len(view.voters) + self.adds - self.removes < params.get(MIN_VOTERS, 0):
+            return (), {}
         return tuple(sorted(hosts, key=lambda host: (host in view.servers) != self.removes)[:1]), {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
@@ -144,7 +148,7 @@ class RemoveMember(MemberKind):
     synonyms = ("leave", "remove-node", "remove-server", "scale-down", "decommission")
     doc = "The server is removed from the cluster. It is then stopped, is left running, or comes back later."
     removes = True
-    params = {"removed": _REMOVED}
+    params = {"removed": _REMOVED, MIN_VOTERS: _MIN_VOTERS}
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
 
@@ -159,6 +163,7 @@ class ReplaceMember(MemberKind):
         "join": _JOIN,
         "removed": _REMOVED,
         "onto": Param("the host of the new server; by default a spare one", choices=(SPARE, SAME), optional=True),
+        MIN_VOTERS: _MIN_VOTERS,
     }
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
