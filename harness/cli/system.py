@@ -117,7 +117,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     "settings",
     *candidate_options.KEYWORDS,
     hosts="Try the system in a short run on these hosts.",
-    kinds="Inject only these of the faults kill, partition and step-down.",
+    kinds="Inject only these of the faults kill, partition, step-down and replace-member.",
 )
 @RESULTS
 @click.option(
@@ -153,10 +153,10 @@ def check(
       onethrone system check mongodb@8.0.23 --hosts lab:3
       onethrone system check --store etcd --candidate ./app --hosts lab:4
 
-    With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  You see what
-    was understood of each server, which patterns and commands work, how long a failover takes, and which promises can
-    be judged.  Write SYSTEM as you would for `run --system`.  Of candidates for a lease, it only kills the one that
-    acts.
+    With --hosts, a short run kills the leader, cuts off the next one, and asks the third to step down.  If members can
+    change, it replaces a follower.  You see what was understood of each server, which patterns and commands work, how
+    long a failover takes, and which promises can be judged.  Write SYSTEM as you would for `run --system`.  Of
+    candidates for a lease, it only kills the one that acts.
 
     Exits with 2 if it finds a problem, and with 1 if the run breaks a promise.
     """

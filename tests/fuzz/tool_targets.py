@@ -162,6 +162,11 @@ tick_s = 0.75
 "copy" = { from = "thing.toml" }
 [events]
 elected = [["won"], ["term", "{host}"]]
+[membership]
+list = "true {w}"
+add = "true {member_id}"
+remove = "true {member_address}"
+settle_s = "{tick_s}"
 [stored]
 command = "true"
 epoch = '(?P<epoch>\d+)'

@@ -117,7 +117,7 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.headline))
     else:
         rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
-        findings += smoke_run.check_clients(ops, list(nodes)) if system.profile().clients else ()
+        findings += smoke_run.check_clients(ops, smoke_run.last_members(ops)) if system.profile().clients else ()
         findings += smoke_run.check_commands(ops, system)
         findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile())
         findings += smoke_run.check_promises(ops, outcome.verdict, explain.claim_needs(system))

@@ -1,8 +1,9 @@
 """A short run with fixed faults that uses every part of a system's description once.
 
 It is an ordinary run, with an ordinary folder, so whatever works here works in `onethrone run`.  The leader is killed
-and restarted, the next one is cut off, and the third is asked to step down if the system can do that.  Each fault lasts
-only until the cluster has converged.  The findings come from the history and the verdict alone.
+and restarted, the next one is cut off, and the third is asked to step down if the system can do that.  If it can
+change its members, a follower is then replaced, once for each role in which a server can join.  Each fault lasts only
+until the cluster has converged.  The findings come from the history and the verdict alone.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def run(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
     time = msgspec.structs.replace(plan.time, start_s=start_limit_s(plan), collect_s=COLLECT_S)
     with temporary_folder() as folder:
         file = folder / "schedule.json"
-        schedule_for(system_of(plan), host_names(plan)).save(file)
+        schedule_for(system_of(plan), host_names(plan), has_spares=not plan.hosts.names).save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
         return execute(plan.replace(time=time, nemesis=nemesis), results, progress, refuse_logs=False)
 
@@ -66,8 +67,8 @@ def start_limit_s(plan: Plan) -> float:
     return min(plan.time.start_s, float(math.ceil(bounds["boot_s"] + bounds["convergence_s"])))
 
 
-def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
-    """The faults that apply to this system, each aimed at the leader."""
+def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = False) -> Schedule:
+    """The faults that apply to this system.  `has_spares`: whether more hosts can be made."""
     detect_s = system.profile().timing.detect_s
     faults = [
         Fault(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
@@ -77,6 +78,7 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
         del faults[1:]
     elif all(system.server(host).step_down for host in hosts):
         faults.append(Fault(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
+    faults += _replacements(system, hosts, has_spares)
     unsupported = {kind for host in hosts for kind in system.server(host).unsupported_faults}
     return Schedule.in_sequence(
         (msgspec.structs.replace(fault, after=CONVERGED) for fault in faults if fault.kind not in unsupported),
@@ -90,9 +92,27 @@ def schedule_for(system: System, hosts: Sequence[str]) -> Schedule:
     )
 
 
+def _replacements(system: System, hosts: Sequence[str], has_spares: bool) -> Iterator[Fault]:
+    profile, rules = system.profile(), system.server(hosts[0]).membership
+    if rules is None or profile.lease or not all(system.server(host).membership for host in hosts):
+        return
+    onto = "spare" if has_spares and not profile.fixed_hosts else "same"
+    for number, role in enumerate(rules.joins_as if onto == "spare" or rules.same_host else (), 4):
+        yield Fault(f"f{number}", "replace-member", 0, targets="follower", params={"join": role, "onto": onto})
+
+
 def began(ops: Sequence[Op]) -> bool:
     """Whether the cluster started, so that the schedule could begin."""
     return any(op.f == "phase" and op.value["phase"] != "end" for op in ops)
+
+
+def last_members(ops: Sequence[Op]) -> list[str]:
+    """The hosts that were members at the start or were added, unless they may have been removed since."""
+    is_member = {host: entry.get("role") != "spare" for host, entry in ops[0].value["ensemble"].items()}
+    for op in ops:
+        if op.f == "reconfigure" and op.type in ("ok", "info"):
+            is_member[op.value["host"]] = op.type == "ok" and op.value["action"] != "remove"
+    return [host for host in is_member if is_member[host]]
 
 
 # ---- clients ---------------------------------------------------------------------------------------------------------
@@ -198,7 +218,7 @@ def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Seque
 
 
 def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
-    """Whether a server restarts, steps down when asked, and leaves a state on disk that can be read."""
+    """Whether a server restarts, steps down when asked, leaves a readable state on disk, and can be replaced."""
     if (kill := fault_op(ops, KILL, "start")) and kill.type == "ok":
         host = kill.value["hosts"][0]
         if _boot_s(ops) is None:
@@ -211,6 +231,24 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
         yield _check_step_down(ops, request)
     if any(op.f == "stored" for op in ops) or any(system.server(host).state_files for host in ops[0].value["ensemble"]):
         yield _check_stored(ops, system.profile().words.epoch)
+    yield from _check_changes(ops)
+
+
+def _check_changes(ops: Sequence[Op]) -> Iterator[Finding]:
+    """One finding for each step of a change, and one for the lists."""
+    steps = [op for op in ops if op.f == "reconfigure" and op.type != "invoke"]
+    for op in steps:
+        action, host = op.value["action"], op.value["host"]
+        if op.type == "ok":
+            yield Finding("Commands", "ok", "change-works", action, f"it took effect for {host}")
+        else:
+            message = f"it was refused for {host}" if op.type == "fail" else f"no majority listed it for {host}"
+            yield Finding("Commands", "problem", "change-fails", action, message, quotes=(op.error or "",))
+    if listing := sorted({str(op.process) for op in ops if op.f == "members"}):
+        yield Finding("Commands", "ok", "list-works", "list", f"{join_names(listing)} listed the members")
+    elif steps:
+        remedy = "Print the name of each member, and nothing else."
+        yield Finding("Commands", "problem", "list-fails", "list", "no server listed the members", remedy)
 
 
 def fault_op(ops: Sequence[Op], fault: str, step: str, *, invoke: bool = False) -> Op | None:
