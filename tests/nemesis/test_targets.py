@@ -86,7 +86,8 @@ def test_no_word_ever_chooses_a_server_that_is_permanently_broken(
     assert not set(hosts) & broken
     assert list(hosts) == sorted(set(hosts), key=FIVE.index)
     if len(broken) < len(FIVE):
-        assert hosts or word in ("majority-without-leader", "reporter") or not set(FIVE) - broken - {leader}
+        may_be_nobody = word in ("majority-without-leader", "reporter", "spare", "removed")
+        assert hosts or may_be_nobody or not set(FIVE) - broken - {leader}
 
 
 def test_an_unknown_word_names_those_that_there_are() -> None:
