@@ -42,6 +42,14 @@ EXPLANATIONS = {
         "Something outside the test killed a server.",
         "Look for the kernel's OOM killer in the host's `dmesg`, and run it again.",
     ),
+    "change-undecided": (
+        "A change of members was still undecided at the end.",
+        "Look at its outcome under Members, and read the logs of the servers that have not listed it.",
+    ),
+    "change-contradicted": (
+        "A server lists a change of members that was refused.",
+        "Check that the system's command reports a refusal only if the change can never happen.",
+    ),
     "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),
     "contradicted": ("A witness contradicts a server's log.", _PATTERNS),
     "epoch-inferred": (

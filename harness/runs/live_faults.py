@@ -122,6 +122,9 @@ class LiveFaults:
         """Raises UsageError if the fault changes the members, and the host for that is missing or has the wrong role."""
         if not isinstance(kind := KINDS[fault.kind], MemberKind):
             return
+        if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
+            remedy = "Give spares= when you create the cluster; spares=0 is enough to remove servers."
+            raise UsageError(f"{self.profile.name} was started with fixed members", where=fault.kind, remedy=remedy)
         if kind.takes_spare(fault) and not view.spares:
             remedy = f"Ask for more when you create the cluster: spares={len(self._ensemble.spares) + 1}."
             raise UsageError(f"{fault.kind} needs a spare host, and none is left", remedy=remedy)

@@ -94,6 +94,7 @@ class Reconfiguration:
         same_host: Whether a server with empty data can join on a host whose server was removed.
         removes_leader: False if the procedure has the leader step down before it is removed.
         settle_s: Seconds after a start or a change for which the system refuses the next change.
+        enabled: False if the servers need a setting for changes, and lack it because `Ensemble.changes_members` is off.
     """
 
     members: Callable[[ServerAccess], Members]
@@ -105,3 +106,4 @@ class Reconfiguration:
     same_host: bool = True
     removes_leader: bool = True
     settle_s: float = 0.0
+    enabled: bool = True

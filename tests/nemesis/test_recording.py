@@ -92,3 +92,16 @@ def test_a_repeat_under_another_leader_hits_the_same_servers_but_for_their_names
         aimed[fault.id] = resolve(fault, replace(LED, leader="n3", aimed=aimed), seed).targets
         pairs |= set(zip(original, aimed[fault.id], strict=True))
     assert len(pairs) == len(dict(pairs)) == len({repeated for _, repeated in pairs})
+
+
+def test_changes_of_members_and_hosts_outside_them_become_roles_and_references() -> None:
+    recording, view = Recording(replace(EMPTY, servers=3)), ClusterView(HOSTS[:3], leader="n1", spares=HOSTS[3:])
+    after = ClusterView(("n2", "n3", "n4"), leader="n2", spares=("n5",), removed=("n1",))
+    steps = [("replace-member", "n1", view), ("kill", "n1", after), ("kill", "n4", after), ("add-member", "n5", after)]
+    for number, (kind, host, seen) in enumerate(steps, 1):
+        resolved = recording.resolve(Fault(f"f{number}", kind, 0.0, 1.0, host), seen)
+        assert resolved.targets == (("n1", "n4") if number == 1 else (host,))
+        recording.start(resolved.fault, 1.0, resolved.targets)
+        recording.stop(resolved.fault.id, 1.0)
+    targets = [fault.targets for fault in parse(recording.schedule(1.0).to_json()).faults]
+    assert targets == ["leader", "@f1.1", "follower preferring @f1.2", "spare"]

@@ -33,7 +33,7 @@ from onethrone.harness.experiments.failover.tolerance import SIZED
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.run_schedule import over_limits, run_op_value
+from onethrone.harness.runs.run_schedule import over_limits, run_op_value, why_no_change
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.kinds.members import SAME, ReplaceMember
@@ -105,6 +105,10 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
         for host in profile.candidates or host_names(plan):
             if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].kind):
                 raise UsageError(f"{name}: {reason}", where="--faults")
+        if reason := why_no_change(
+            plan, system_of(plan), msgspec.structs.replace(faults()[name], params=_replacement_params(plan))
+        ):
+            raise UsageError(f"{name}: {reason}", where="--faults")
         servers, candidates = len(host_names(plan)), len(profile.candidates)
         schedule = _schedule([name], 0, servers, for_s=1.0)
         for mistake in schedule.missing_roles(servers - candidates, candidates):
@@ -199,8 +203,12 @@ def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTer
     )
 
 
+def _replacement_params(plan: Plan) -> dict[str, str]:
+    return {} if host_spec(plan.hosts).provisioned else {"onto": SAME}
+
+
 def _replacement_schedule(plan: Plan, names: Sequence[str], number: int) -> Schedule:
-    params = {} if host_spec(plan.hosts).provisioned else {"onto": SAME}
+    params = _replacement_params(plan)
     return Schedule.in_sequence(
         (
             msgspec.structs.replace(hit, params=params, after=CONVERGED, until=CONVERGED)

@@ -160,7 +160,9 @@ class PySyncObj:
             data_dir="data",
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
-            membership=Reconfiguration(self._members, self._change, starts_first=False),
+            membership=Reconfiguration(
+                self._members, self._change, starts_first=False, enabled=self._ensemble.changes_members
+            ),
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )
 

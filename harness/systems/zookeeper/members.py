@@ -45,7 +45,9 @@ class ZooKeeperMembers:
         self._ensemble = ensemble
 
     def reconfiguration(self) -> Reconfiguration:
-        return Reconfiguration(self.members, self.change, joins_as=("voter", "learner"))
+        return Reconfiguration(
+            self.members, self.change, joins_as=("voter", "learner"), enabled=self._ensemble.changes_members
+        )
 
     def members(self, server: ServerAccess) -> Members:
         response = queries.request(server.connect(self._settings.client_port), "conf", server.deadline_s)

@@ -31,6 +31,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import CONVERGENCE_S, Story, cut
+from tests.harness.report.member_stories import Changing
 from tests.support.failover_results import measured, row
 from tests.support.paths import HISTORIES
 
@@ -334,6 +335,7 @@ def test_table_and_page_say_what_failed() -> None:
     ("given", "says"),
     [
         ("--faults kil", "--faults: there is no 'kil' (did you mean kill?)"),
+        ("--faults replace-member", "--faults: replace-follower: onethrone does not say how its members change"),
         ("--system zookeper", "--system: there is no 'zookeper'"),
         ("--system etcd/election=5", "--system election: there is no such key"),
         ("--system kill/", "--system: there is no 'kill'"),
@@ -395,6 +397,30 @@ def test_a_schedule_holds_as_many_rounds_as_are_missing() -> None:
     _, schedule = run_of(plan, {"kill": 1, "isolate": 3}, 1)
     assert sorted(fault.shape or fault.kind for fault in schedule.faults) == ["isolate"] * 3 + ["kill"]
     assert len(run_of(plan, {"kill": 90, "isolate": 90}, 1)[1].faults) == 20
+
+
+def test_replacements_come_last_in_short_runs_and_use_spares_only_in_a_lab() -> None:
+    lab, own = (
+        Plan(system="etcd", hosts=hosts) for hosts in (HostsPlan(make="lab:3"), HostsPlan(names=("a", "b", "c")))
+    )
+    rounds = {"replace-follower": 9, "replace-leader": 9}
+    assert [fault.kind for fault in run_of(lab, rounds | {"kill": 1}, 1)[1].faults] == ["kill"]
+    _, schedule = run_of(lab, rounds, 1)
+    assert sorted(fault.targets for fault in schedule.faults) == ["follower", "follower", "leader", "leader"]
+    assert (schedule.spares, run_of(own, rounds, 1)[1].spares) == (4, 0)
+
+
+def test_a_replacement_costs_the_pauses_in_its_procedure_and_not_its_length() -> None:
+    story = Changing()
+    value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [], "reason": "leader", "evidence": {"n1": {}}}
+    story.add("nemesis", "invoke", "replace-member", value, at=3)
+    story.says("n1", "LOOKING", at=8)
+    story.wins("n2", 3, "n1 n3", at=9)
+    story.add("nemesis", "ok", "replace-member", value, at=12)
+    for tenth in (*range(20, 80), *range(95, 200)):
+        story.create(tenth, at=tenth / 10)
+    [measured] = rounds_of(story.finish(20).ops).by_fault["replace-leader"]
+    assert (measured.without_leader_ms, measured.without_writes_ms) == (1010, 1600)
 
 
 def test_ops_of_a_history_are_read_in_the_order_in_which_things_happened() -> None:

@@ -1,0 +1,125 @@
+"""Who is a member when, and how causes, stories and unknown verdicts name a change."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import expect
+
+from onethrone.checker.verdict import check
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.export.perfetto import perfetto
+from onethrone.harness.report.build import build
+from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.watch.screen import frame
+from onethrone.harness.watch.watcher import HistoryWatcher
+from tests.checker.story import cut
+from tests.harness.report.member_stories import Changing, disrupted, leader_replaced, two_majorities
+from tests.harness.report.pages import drawn_labels, lane_point
+from tests.support.browser import Open
+
+
+def view_of(story: Changing, folder: Path) -> dict[str, Any]:
+    return build(folder, check(story.finish().write(folder / "history.jsonl")))
+
+
+def causes(story: Changing, folder: Path) -> list[str]:
+    return [row.why for row in view_of(story, folder)["changes"].rows[1:]]
+
+
+def test_a_host_changes_its_status_at_the_request_and_at_the_decision() -> None:
+    statuses = Timeline.of(leader_replaced().ops).roster.statuses
+    assert {host: [(entry.time / 1e9, entry.status) for entry in entries] for host, entries in statuses.items()} == {
+        "n1": [(0, "voter"), (18, "leaving"), (18.5, "removed")],
+        "n2": [(0, "voter")],
+        "n3": [(0, "voter")],
+        "n4": [(0, "spare"), (4, "joining"), (5, "learner"), (9, "being promoted"), (9.5, "voter")],
+        "n5": [(0, "spare"), (13, "joining"), (13.2, "spare")],
+    }
+
+
+def test_ops_that_the_checker_would_refuse_change_nothing() -> None:
+    story = Changing()
+    story.change("f1", "remove", "n9", at=3)
+    story.change("f2", "explode", "n1", at=4)
+    story.add("n1", "info", "members", {"voters": 3}, at=5)
+    assert Timeline.of(story.ops).roster.changes == {}
+
+
+def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not_crashed(tmp_path: Path) -> None:
+    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the members (removal of a member f4)."]
+    markdown = run_markdown(tmp_path, check(tmp_path))
+    assert "3 of 4 changes took effect. The voters were n1, n2 and n3 at the start, and n2, n3 and n4 at" in markdown
+    assert '| The addition of n5 | Refused after 200 ms. The answer was "unhealthy cluster". |  |' in markdown
+    assert "| The removal of n1 | Decided after 500 ms. | n2 n3 n4 |" in markdown
+
+
+def test_a_quorum_is_that_of_the_voters_at_the_time(tmp_path: Path) -> None:
+    story = leader_replaced()
+    story.fault("f5", "partition", cut("n2", "n3 n4"), begin=22, end=28)
+    story.campaigns("n4", 4, at=23)
+    story.wins("n4", 4, "n3", at=23.2)
+    assert causes(story, tmp_path)[1] == "n2 was cut off from n3 and n4 (partition f5)."
+
+
+def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
+    story = Changing()
+    story.change("f1", "remove", "n3", at=4, outcome="info")
+    story.fault("f2", "kill", [{"down": ["n1"]}], begin=5, hosts=["n1"])
+    story.wins("n2", 3, "n3", at=6)
+    assert causes(story, tmp_path) == ["n1 was killed (kill f2), while the removal of n3 (f1) was undecided."]
+
+
+def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> None:
+    view = view_of(disrupted(), tmp_path)
+    assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
+    assert view["opening"].why == "n3 had been removed, and still deposed the leader."
+    story = view_of(disrupted(times=12), tmp_path)["opening"]
+    assert (
+        story.why == "n3 had been removed, but went on campaigning, and kept a healthy majority from having a leader."
+    )
+    assert story.faults == ["f1"]
+
+
+def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
+    story = view_of(two_majorities(), tmp_path)["opening"]
+    assert story.why.endswith("; the addition of n4 was undecided at the time.")
+    assert ("The addition of n4 begins, and stays undecided.", "f2") in [
+        (line.text, line.fault) for line in story.lines
+    ]
+
+
+def test_an_unknown_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
+    story = Changing()
+    story.change("f1", "remove", "n3", at=4)
+    story.lists("n1", "n1 n2", at=5)
+    view = view_of(story, tmp_path)
+    assert view["doubts"][0].title == "A change of members was still undecided at the end."
+    assert view["members"].rows[0].outcome == "Undecided: n2 has not listed it."
+
+
+def test_the_live_view_and_the_trace_show_the_members(tmp_path: Path) -> None:
+    story = leader_replaced()
+    watcher = HistoryWatcher(story.write(tmp_path / "history.jsonl"))
+    watcher.read(1 << 20)
+    lines = ["".join(text for text, _ in line).split()[:2] for line in frame(watcher, 100, 24)]
+    assert lines[2:7] == [["n1", "removed"], ["n2", "voter"], ["n3", "voter"], ["n4", "voter"], ["n5", "spare"]]
+    assert "n4 is a learner" in [entry.text for entry in watcher.status.events]
+
+    events = json.loads("".join(perfetto(story.ops)))["traceEvents"]
+    [track] = [event["tid"] for event in events if event.get("args") == {"name": "n1 as a member"}]
+    slices = [event["name"] for event in events if (event["ph"], event.get("tid")) == ("B", track)]
+    assert slices == ["voter", "leaving", "removed"]
+
+
+@pytest.mark.browser
+def test_the_timeline_draws_each_status(open_report: Open, tmp_path: Path) -> None:
+    page = open_report(tmp_path, check(leader_replaced().finish().write(tmp_path / "history.jsonl")))
+    assert drawn_labels(page, "0") >= {"spare", "learner", "voter", "removed"}
+    x, y = lane_point(page, 3, 4.5)
+    page.mouse.move(x, y + 20)
+    expect(page.locator("#tip")).to_contain_text("n4: joining (undecided)")
+    expect(page.locator("#instant-table tr").last).to_have_text("n5spare")
