@@ -15,6 +15,7 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     UNDO_TRIES,
     Arm,
+    AwaitTurn,
     ChangeAfter,
     Commands,
     Dispatch,
@@ -246,7 +247,7 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
         seed, 3, 30.0, variety=Variety(triggers=data.draw(st.sampled_from((0.0, 0.7))), events=("elected",))
     )
     scheduler = NemesisScheduler(schedule)
-    under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter] = []
+    under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn] = []
     open_: dict[str, RecordOp] = {}
     happened: set[str] = set()
     undone: set[str] = set()

@@ -108,7 +108,7 @@ def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", *
     return Fault(id, f"{verb}-member", 0.0, for_s, targets, params=params)
 
 
-LIKE_ETCD = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
+LIKE_ETCD: Any = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
 
 
 @pytest.mark.usefixtures("brisk")
@@ -191,7 +191,7 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
 )
 def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: Any, error: str) -> None:
     with contextlib.ExitStack() as resources, pytest.raises(UsageError, match=error):  # noqa: PT012 - either may raise
-        plan, _ = plan_of({**options, "schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
+        plan, _ = plan_of(options | {"schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
         dry_run(plan)
 
 
