@@ -53,6 +53,8 @@ ELECTIONS = 4
 """A step's deadline is the system's time to boot and to settle, plus this multiple of its `detect_s`."""
 UNDER_FAULTS = 0.25
 """The share of the time under other faults that counts towards a deadline."""
+LOGGED_MAX = 5
+"""Maximum number of different errors of one step in the progress lines."""
 
 _DONE = {
     "add-voter": "added as a voter",
@@ -90,6 +92,7 @@ class _Step:
     is_accepted: bool = False
     may_have_happened: bool = False
     error: str = "no voter runs"
+    logged: set[str] = field(default_factory=set)
 
 
 class MemberChanges:
@@ -261,9 +264,11 @@ class MemberChanges:
                 self._interface(via).change(server, MemberChange(change.action, change.host, step.before))
         except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
             step.may_have_happened |= not isinstance(error, OperationFailed)
-            if step.error != (problem := f"{via}: {printable(str(error)) or type(error).__name__}"):
-                self._monitor.log(f"{change.change} {change.host} is not {_DONE[change.action]} yet: {problem}")
-            step.error = problem
+            problem = printable(str(error)) or type(error).__name__
+            step.error = f"{via}: {problem}"
+            if problem not in step.logged and len(step.logged) < LOGGED_MAX:
+                step.logged.add(problem)
+                self._monitor.log(f"{change.change} {change.host} is not {_DONE[change.action]} yet: {step.error}")
             return False
         step.is_accepted, step.error = True, f"{via} accepted it, and no majority lists it"
         return True
