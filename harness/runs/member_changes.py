@@ -9,7 +9,7 @@ The model.  A system offers single steps (`harness.systems.members`), and a proc
 Each step is an op `reconfigure`.  The rules:
 
 1.  Its `invoke` is recorded before a joining server starts, and before any server is asked.
-2.  The leader is asked if there is one, and otherwise the voters in turn.  The step is repeated until its deadline.
+2.  The leader is asked, or the voters in turn if none comes.  The step is repeated until its deadline.
 3.  It is `ok` when a majority of the voters lists it (`harness.runs.member_polls`).  One server's list would not do:
     a deposed leader may list a change that never commits.
 4.  It is `fail` if every try was certainly refused, and otherwise `info`.  Either ends the procedure.  Nothing is
@@ -91,7 +91,9 @@ class _Step:
     before: Members
     is_accepted: bool = False
     may_have_happened: bool = False
-    error: str = "no voter runs"
+    error: str = "no server could be asked"
+    led_at: float = field(default_factory=time.monotonic)
+    """When it began, or last found a leader."""
     logged: set[str] = field(default_factory=set)
 
 
@@ -274,12 +276,15 @@ class MemberChanges:
         return True
 
     def _via(self, step: _Step, number: int) -> str:
-        """The server to ask in the try with this number; empty if no voter runs."""
+        """The server to ask in the try with this number; empty if none is worth asking yet."""
         voters = [host for host in step.before.voters if self._monitor.all_running([host])]
         voters = [host for host in voters if not self._monitor.is_paused(host)]
         if (leader := self._monitor.leader()) in voters:
+            step.led_at = time.monotonic()
             return str(leader)
-        return voters[number % len(voters)] if voters else ""
+        # A server without a leader may hold the request until its deadline, long after the election.
+        may_elect = time.monotonic() - step.led_at < ELECTIONS * self._timing.detect_s
+        return voters[number % len(voters)] if voters and not may_elect else ""
 
     def _listing(self, step: _Step) -> set[str]:
         """The servers that list the step."""
