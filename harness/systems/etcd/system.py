@@ -66,7 +66,8 @@ server = http.client.HTTPConnection(sys.argv[1], timeout=30)
 try:
     server.request("POST", "/v3/cluster/member/list", "{}")
     cluster = json.load(server.getresponse())
-    ids = [member["ID"] for member in sorted(cluster["members"], key=lambda member: member.get("name", ""))]
+    voters = [member for member in cluster["members"] if not member.get("isLearner")]
+    ids = [member["ID"] for member in sorted(voters, key=lambda member: member.get("name", ""))]
     successor = ids[(ids.index(cluster["header"]["member_id"]) + 1) % len(ids)]
     server.request("POST", "/v3/maintenance/transfer-leadership", json.dumps({"targetID": successor}))
     answer = server.getresponse()
@@ -185,7 +186,7 @@ class Etcd:
         return "\n".join(lines).encode()
 
     def _step_down(self, host: str) -> list[str]:
-        """etcd needs a successor, so we name the next member by name.  A leader that cannot reach it keeps the lead."""
+        """etcd needs a successor, so we name the next voter by name.  A leader that cannot reach it keeps the lead."""
         return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host])]
 
     def _command(self, host: str) -> Command:
