@@ -90,7 +90,8 @@ class MemberRounds:
         self, rng: random.Random, kinds: Collection[str], voters: int, changes: Changes, unit_s: float
     ) -> None:
         self._rng, self._changes, self._unit_s = rng, changes, unit_s
-        self._turns = deque(kind for kind in rng.sample(MEMBER_KINDS, len(MEMBER_KINDS)) if kind in kinds)
+        self.kinds = [kind for kind in MEMBER_KINDS if kind in kinds]
+        self._turns = deque(rng.sample(self.kinds, len(self.kinds)))
         self._partners = [kind for kind in PARTNERS if kind in kinds]
         self._voters, self._spares, self._removed, self._rounds = voters, changes.spares, 0, 0
 

@@ -41,7 +41,8 @@ The rules:
     drawn as without them.
 14. Faults of names have rounds of their own (`nemesis.name_rounds`): one before every third burst, from the second on;
     before each, if there are few other kinds.  The other rounds are drawn as without them.
-15. Changes of membership have rounds of their own, too (`nemesis.member_rounds`): one before each burst.
+15. Changes of membership have rounds of their own, too (`nemesis.member_rounds`): one before every second burst,
+    from the second on; before each, if there are few other kinds.  The other rounds are drawn as without them.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -101,7 +102,7 @@ AIMED_IN_ROUND = 3
 AIMED_LENGTHS = (0.2, 0.5, DETECTED)
 """The lengths of aimed faults, as multiples of `detect_s`.  A server may be back within the election, or after it."""
 FEW_KINDS = 3
-"""With no more other kinds than this, the user has asked for the faults of names."""
+"""With no more other kinds than this, the user has asked for the faults of names, or for the changes."""
 
 
 def deposing() -> list[FaultTemplate]:
@@ -298,8 +299,8 @@ def draw(
         rounds = _with_names(random.Random(f"names {seed} {servers}"), rounds, allowed, pace, duration_s)
     if variety.prefer:
         rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, allowed, detect_s, variety)
-    if asked := [name for name in kinds if name in MEMBER_KINDS]:
-        rounds = _with_changes(rounds, changing, asked, GAP * detect_s)
+    if changing.kinds:
+        rounds = _with_changes(rounds, changing, len(allowed) <= FEW_KINDS, GAP * detect_s)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -519,15 +520,16 @@ def _with_names(
         yield round_
 
 
-def _with_changes(rounds: Iterator[Round], changing: MemberRounds, kinds: list[str], gap_s: float) -> Iterator[Round]:
+def _with_changes(rounds: Iterator[Round], changing: MemberRounds, is_asked: bool, gap_s: float) -> Iterator[Round]:
     """The rounds, and those of rule 15.  Raises ScheduleError if no change is possible."""
     if not changing.is_possible:
         raise ScheduleError(
-            f"no {' or '.join(kinds)} can be drawn: a storm keeps {VOTERS_MIN} voters, and a new server needs a spare "
-            "host; start with more hosts, or draw add-member too"
+            f"no {' or '.join(changing.kinds)} can be drawn: a storm keeps {VOTERS_MIN} voters, and a new server "
+            "needs a spare host; use more hosts, or draw other kinds"
         )
+    turns = itertools.cycle((True,) if is_asked else (False, True))
     for round_ in rounds:
-        if round_.burst and (faults := changing.next()):
+        if round_.burst and next(turns) and (faults := changing.next()):
             yield Round(faults, gap_s, alone=True)
         yield round_
 

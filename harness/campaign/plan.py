@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -67,6 +67,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
+from onethrone.nemesis import member_rounds
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
@@ -88,6 +89,8 @@ RECOVERIES_PER_RUN = 4
 """A run's default length is at least this many recovery phases, so that half of it is left for faults."""
 REFUSALS = {"refusals": ("refuse",)}
 """A default fault set for candidates.  Among other faults, an overlap after a silent cut would hide one after these."""
+MEMBERS = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
+"""A default fault set for systems whose members can change, on hosts that are made for each run."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -474,6 +477,8 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         reasons |= checks.in_every_role(
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
+        if not (run.hosts.simulated or checks.has_changing_members(run, system)):
+            reasons = dict.fromkeys(member_rounds.MEMBER_KINDS, run_schedule.why_fixed_members(system)) | reasons
         if system.profile().lease and _has_default_fault_sets(plan):
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
@@ -484,7 +489,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
 def _has_default_fault_sets(plan: CampaignPlan) -> bool:
     """Those of an earlier version count, so that its campaign is resumed with the same faults."""
     earlier = ("network", ("partition", "flap", "loss", "rate", "slow"))
-    return plan.fault_sets.items() <= {*(CampaignPlan().fault_sets | REFUSALS).items(), earlier}
+    return plan.fault_sets.items() <= {*(CampaignPlan().fault_sets | REFUSALS | MEMBERS).items(), earlier}
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
@@ -501,9 +506,27 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: st
     kinds = plan.fault_sets[fault_set]
     unsupported = _unsupported(plan, run) if kinds else {}
     kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
-    if hosts.names and any(KINDS[kind].changes_members for kind in kinds if kind in KINDS):
+    if hosts.names and _has_changes(kinds):
         run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
+    elif not kinds and draws_changes(plan, target, run):
+        run = run.with_key("hosts.spares", member_rounds.SPARES)
     return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
+
+
+def _has_changes(kinds: Collection[str]) -> bool:
+    return any(kind in member_rounds.MEMBER_KINDS for kind in kinds)
+
+
+def draws_changes(plan: CampaignPlan, target: Target, run: Plan) -> bool:
+    """Whether the target's set of every kind changes members.  It does on made hosts, if another of its sets does."""
+    named = (plan.fault_sets.get(name, ()) for name in fault_sets_of(plan, target))
+    return bool(run.hosts.make) and any(map(_has_changes, named)) and _can_change_members(run)
+
+
+def _can_change_members(run: Plan | None) -> bool:
+    with suppress(UsageError):  # `checks.problems` names it
+        return run is not None and checks.has_changing_members(run, system_of(run))
+    return False
 
 
 def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
@@ -560,8 +583,8 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     simulator, given = plan.simulator, document.get("simulator")
     if not (isinstance(given, dict) and "processes" in given) and all(SIMULATOR not in t.on for t in targets):
         simulator = msgspec.structs.replace(simulator, processes=0)
-    if "fault_sets" not in document and any(registry.is_lease(target.system) for target in targets):
-        plan, targets = _with_lease_fault_sets(plan, targets)
+    if "fault_sets" not in document:
+        plan, targets = _with_special_fault_sets(plan, targets)
     fitted = tuple(_with_useful_fault_sets(plan, target) for target in targets)
     return msgspec.structs.replace(plan, targets=fitted, simulator=simulator)
 
@@ -578,14 +601,25 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
     return target.servers
 
 
-def _with_lease_fault_sets(plan: CampaignPlan, targets: list[Target]) -> tuple[CampaignPlan, list[Target]]:
-    """The default fault sets, and one more for the targets with a lease."""
-    usual = tuple(plan.fault_sets)
-    plan = msgspec.structs.replace(plan, fault_sets=plan.fault_sets | REFUSALS)
-    return plan, [
-        each if each.fault_sets or registry.is_lease(each.system) else msgspec.structs.replace(each, fault_sets=usual)
-        for each in targets
+def _with_special_fault_sets(plan: CampaignPlan, targets: list[Target]) -> tuple[CampaignPlan, list[Target]]:
+    """The default fault sets, and one more for the targets with a lease, or with members that can change."""
+    special = [_special_fault_sets(plan, target) for target in targets]
+    fault_sets = plan.fault_sets | {name: kinds for own in special for name, kinds in own.items()}
+    names = [(*plan.fault_sets, *own) for own in special]
+    return msgspec.structs.replace(plan, fault_sets=fault_sets), [
+        each if each.fault_sets or own == tuple(fault_sets) else msgspec.structs.replace(each, fault_sets=own)
+        for each, own in zip(targets, names, strict=True)
     ]
+
+
+def _special_fault_sets(plan: CampaignPlan, target: Target) -> Mapping[str, tuple[str, ...]]:
+    if registry.is_lease(target.system):
+        return REFUSALS
+    with suppress(UsageError):  # `_wrong_workers` names it
+        are_made = all(spec_of(plan, ensemble).provisioned for ensemble in plan.hosts.ensembles)
+        can_join = are_made and not registry.is_compose(target.system) and _can_change_members(any_run(plan, target))
+        return MEMBERS if can_join or MEMBERS.keys() & target.fault_sets else {}
+    return {}
 
 
 def system_label(system: str) -> str:

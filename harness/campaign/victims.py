@@ -17,6 +17,8 @@ from onethrone.harness.common.lease_leaderships import SILENCE_NS
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.common.transitions import Transition
 from onethrone.nemesis import pairs
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.kinds.members import MemberKind
 
 DOWN, PAUSED = "down", "paused"
 
@@ -53,7 +55,9 @@ class ServerStates(_States):
 
     def met_by(self, fault: InjectedFault) -> list[str]:
         """The state of each server that the fault hit."""
-        return [self._absence(host, fault.took_effect - 1) or self._state(host, fault) for host in fault.targets]
+        kind = KINDS.get(fault.kind)
+        hosts = fault.targets[: kind.removes] if isinstance(kind, MemberKind) else fault.targets  # a spare has no state
+        return [self._absence(host, fault.took_effect - 1) or self._state(host, fault) for host in hosts]
 
     def _last_report(self, host: str, fault: InjectedFault) -> Transition | None:
         """Rule 2.  The start of a fault that waited is dated back by the error of its host's clock."""

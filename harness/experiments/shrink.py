@@ -48,7 +48,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
-from onethrone.harness.runs.run_schedule import over_limits
+from onethrone.harness.runs.run_schedule import impossible_faults, over_limits
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import JOURNAL, Request, Series, program_of
 from onethrone.harness.shrink import passes
@@ -253,7 +253,10 @@ class HostSearch:
                 checks.check(self._plan_for(schedule), "")
             except UsageError:  # it names one of the other hosts, or its system needs them
                 return False
-        return not over_limits(self._plan_for(schedule), schedule)  # a simpler fault may hit more servers
+        plan = self._plan_for(schedule)
+        if plan.hosts.spares and impossible_faults(plan, schedule):  # such as one that needs another spare host
+            return False
+        return not over_limits(plan, schedule)  # a simpler fault may hit more servers
 
     # ---- the budget --------------------------------------------------------------------------------------------------
 

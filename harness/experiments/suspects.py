@@ -87,9 +87,13 @@ def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[st
 
 
 def _bursts(schedule: Schedule) -> Iterator[list[Fault]]:
+    def end_s(fault: Fault) -> float:
+        is_instant = fault.for_s is None and KINDS[fault.kind].changes_members
+        return fault.latest_s + GAP_S / 2 if is_instant else schedule.end_s(fault)
+
     burst: list[Fault] = []
     for fault in schedule.faults:
-        if burst and fault.at_s > max(map(schedule.end_s, burst)):
+        if burst and fault.at_s > max(map(end_s, burst)):
             yield burst
             burst = []
         burst.append(fault)

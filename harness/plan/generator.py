@@ -64,11 +64,12 @@ def allowances_s(run: schema.RunOp) -> dict[str, float]:
     return {each.answer: allowance_ns(each, run.lookup_times) / 1e9 for each in lookups}
 
 
-def usual_draw(profile: Profile) -> Draw:
+def usual_draw(profile: Profile, has_spares: bool = False) -> Draw:
     """Which kinds are drawn on hosts against this system if none are asked for."""
     if profile.lease:
         return Draw.STORES | Draw.CANDIDATES
-    return Draw.SERVERS | Draw.DURABLE if profile.features.survives_power_cut else Draw.SERVERS
+    usual = Draw.SERVERS | Draw.SPARES if has_spares else Draw.SERVERS
+    return usual | Draw.DURABLE if profile.features.survives_power_cut else usual
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:

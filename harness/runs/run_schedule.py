@@ -34,11 +34,11 @@ from onethrone.harness.systems.interface import (
     System,
     Versioned,
 )
-from onethrone.nemesis import target_lists
+from onethrone.nemesis import member_rounds, possible_changes, target_lists
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts, default_kinds
 from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
-from onethrone.nemesis.kinds.members import SAME, MemberKind, spares_needed
+from onethrone.nemesis.kinds.members import SAME, MemberKind
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REMOVED, ClusterView
@@ -88,8 +88,8 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             where=written_schedule.name_of(plan.nemesis.schedule),
             remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
         )
-    left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
-    schedule = schedule.only(faults)
+    whole, schedule = schedule, schedule.only(faults)
+    left_out = _left_out(whole, schedule)
     if len(copy_times(schedule.faults)) > COPIES_MAX:
         remedy = "Let some of these faults share a copy."
         raise UsageError(
@@ -118,8 +118,8 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
 def with_spares(plan: Plan) -> Plan:
     """The plan with as many spare hosts as its schedule needs.  Raises UsageError if it names too few hosts.
 
-    Of hosts that exist, each spare is one member fewer, for whom the seed may draw another schedule.  So their number
-    grows one by one until it is enough.  A drawn schedule makes do with those that there are (`_within_spares`).
+    Of hosts that exist, each spare is one member fewer.  So their number grows one by one until it is enough.  A drawn
+    schedule makes do with those that there are.
     """
     is_drawn = not plan.nemesis.schedule
     if is_drawn and plan.hosts.names and plan.hosts.spares is not None:
@@ -140,14 +140,12 @@ def with_spares(plan: Plan) -> Plan:
 def _spares_needed(plan: Plan) -> int:
     """0 if the run will refuse its schedule anyway."""
     try:
+        needed = member_rounds.spares_for(plan.nemesis.kinds)
         if plan.nemesis.schedule:
             schedule = _read_schedule(plan)
             schedule = schedule.only(fault for fault in schedule.faults if fault.kind in (plan.nemesis.kinds or KINDS))
-        elif any(KINDS[kind].changes_members for kind in plan.nemesis.kinds):
-            schedule = draw(plan, system_of(plan), set(BACKENDS)).schedule
-        else:
-            return 0
-        needed = max(replace(schedule, servers=len(host_names(plan))).spares, _named_spares(schedule, plan.hosts.names))
+            schedule = replace(schedule, servers=len(host_names(plan)))
+            needed = max(schedule.spares, _named_spares(schedule, plan.hosts.names))
         return needed if needed and has_changing_members(plan, system_of(plan)) else 0
     except UsageError:
         return 0
@@ -159,21 +157,6 @@ def _named_spares(schedule: Schedule, hosts: Sequence[str]) -> int:
     changes = [(kind, targets) for kind, targets in kinds if isinstance(kind, MemberKind)]
     named = {target_lists.host_of(targets) for _, targets in takewhile(lambda one: not one[0].removes, changes)}
     return next((len(hosts) - index for index, host in enumerate(hosts) if host in named), 0)
-
-
-def _within_spares(drawn: FilteredSchedule, spares: int) -> FilteredSchedule:
-    """The schedule, less its changes of members from the first one on for which no spare host is left."""
-    schedule, left_out = drawn
-    changes = [fault for fault in schedule.faults if KINDS[fault.kind].changes_members]
-    count = next(n for n in range(len(changes), -1, -1) if spares_needed(changes[:n], schedule.servers) <= spares)
-    if count == len(changes):
-        return drawn
-    if len(changes) - count == len(schedule.faults):
-        remedy = Message("Name more with ", Option("hosts"), "; the last ones are the spares.")
-        raise UsageError(f"{changes[count].kind} needs a spare host, and every host is a member", remedy=remedy)
-    names = [left_out, *(f"{fault.id} {fault.kind} (no spare host is left)" for fault in changes[count:])]
-    kept = schedule.only(fault for fault in schedule.faults if fault not in changes[count:])
-    return FilteredSchedule(kept, ", ".join(filter(None, names)))
 
 
 def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
@@ -235,13 +218,13 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
-        own[MEMBERS.name] = "" if server.membership and not candidates else _why_fixed_members(system)
+        own[MEMBERS.name] = "" if server.membership and not candidates else why_fixed_members(system)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
 
 
-def _why_fixed_members(system: System) -> str:
+def why_fixed_members(system: System) -> str:
     profile = system.profile()
     if profile.candidates:
         return "the members never change in a run with a lease"
@@ -255,9 +238,9 @@ def unused_backends(system: System, host: str) -> dict[str, str]:
     return {backend.name: why for backend in CLOCK_BACKENDS if backend.name != chosen}
 
 
-def usual_kinds(system: System) -> list[str]:
+def usual_kinds(system: System, has_spares: bool = False) -> list[str]:
     """The kinds that a schedule for this system is drawn from if none are asked for."""
-    return default_kinds(generator.usual_draw(system.profile()))
+    return default_kinds(generator.usual_draw(system.profile(), has_spares))
 
 
 def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:
@@ -299,7 +282,7 @@ def choose(
     if fixed_schedule is None:
         _refuse_impossible_kinds(plan, capabilities, profile.candidates)
         able = {name: {needs for needs, why in own.items() if not why} for name, own in capabilities.items()}
-        schedule, left_out = _within_spares(_draw(plan, system, able, ensemble), len(ensemble.spares))
+        schedule, left_out = _draw(plan, system, able, ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
@@ -354,6 +337,16 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
             remedy=f"Leave these faults out, or aim them at another target, such as {others}."
             + f" No fault can hit a service: {spared}." * bool(spared),
         )
+    if reasons := impossible_faults(plan, schedule):
+        raise UsageError(
+            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            remedy="Change the order or the targets of these faults (docs/membership.md).",
+        )
+
+
+def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
+    """By id, why a fault is impossible on the plan's hosts because of who is a member by then."""
+    return possible_changes.impossible(schedule.faults, len(host_names(plan)), all_hosts(plan))
 
 
 def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
@@ -364,7 +357,7 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
         return KINDS[fault.kind].not_attached
     name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
     if rules is None or not has_changing_members(plan, system):
-        return _why_fixed_members(system)
+        return why_fixed_members(system)
     if (join := fault.params.get("join")) and join not in rules.joins_as:
         return f"no server joins {name} as a {join}; leave out `join`"
     reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
@@ -414,15 +407,18 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     drawn = _for_system(drawn, system, next(iter(capabilities)))
-    schedule, refused = _within_limits(plan, drawn)
+    schedule, _ = _within_limits(plan, drawn)
     if drawn.faults and not schedule.faults:
         raise UsageError(
             Message("no fault of the schedule keeps to the limits ", Option("max_down"), " and ", Option("never")),
             remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
         )
-    return FilteredSchedule(
-        schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused)
-    )
+    return FilteredSchedule(schedule, _left_out(drawn, schedule))
+
+
+def _left_out(whole: Schedule, part: Schedule) -> str:
+    kept = {fault.id for fault in part.faults}
+    return ", ".join(f"{fault.id} {fault.kind}" for fault in whole.faults if fault.id not in kept)
 
 
 def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:

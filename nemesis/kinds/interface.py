@@ -79,6 +79,8 @@ class Draw(enum.Flag):
     """As the kind that deposes the leader, in such a subset that has none."""
     DURABLE = enum.auto()
     """Against servers that claim to survive a power cut."""
+    SPARES = enum.auto()
+    """In runs that have spare hosts."""
     ALWAYS = SERVERS | STORES | CANDIDATES | SWARM | SWARM_DEPOSING
 
 

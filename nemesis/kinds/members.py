@@ -24,6 +24,7 @@ from onethrone.nemesis import target_lists
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import MEMBERS
 from onethrone.nemesis.kinds.interface import (
+    Draw,
     Effects,
     Fault,
     FaultError,
@@ -63,6 +64,7 @@ class MemberKind(Kind):
 
     backends = (MEMBERS,)
     changes_members = True
+    drawn = Draw.SPARES
     effect = "-"
     request = {"do": "reconfigure", "by": PROCEDURE}
     not_attached = "the cluster is somebody else's, so its members are never changed"

@@ -21,6 +21,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.member_rounds import Changes
 from onethrone.nemesis.name_rounds import DNS
 from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
@@ -46,13 +47,14 @@ class ServerRules:
     ) -> Schedule:
         """Any server may be the leader, so a kind is drawn only if every host can do it."""
         system, profile = self._system, self._profile
+        spares, rules = plan.hosts.spares or 0, system.server(next(iter(capabilities))).membership
         return generator.draw(
             run,
             time_limit_s(plan, system),
             profile.timing.detect_s,
             capabilities=set.intersection(*map(set, capabilities.values())),
             kinds=plan.nemesis.kinds,
-            usual=generator.usual_draw(profile),
+            usual=generator.usual_draw(profile, bool(spares)),
             cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
             typical_boot_s=profile.timing.typical_boot_s,
             restart_s=profile.timing.restart_s,
@@ -60,6 +62,7 @@ class ServerRules:
                 triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system)), prefer=plan.nemesis.prefer or ()
             ),
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
+            changes=Changes(spares, rules.same_host, rules.settle_s) if rules else Changes(),
         )
 
     def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
