@@ -93,6 +93,8 @@ class _Roster:
             return "no removed server is left at that time"
         servers = [server for index, name in enumerate(names) for server in self._servers(name, f"{fault.id}.{index}")]
         kind = _change_kind(fault)
+        if kind:  # of a replacement's two hosts, it means the one that it can change
+            servers = sorted(servers, key=lambda server: (self._status.get(server) == REMOVED) == kind.removes)[:1]
         if why := self._refusal(fault, kind, servers):
             return why
         if kind and servers:
@@ -117,8 +119,10 @@ class _Roster:
 
     def _refusal(self, fault: Fault, kind: MemberKind | None, servers: Sequence[str]) -> str:
         needs_server = kind.removes if kind else KINDS[fault.kind].effect in ("down", "paused")
-        for server in servers[:1] if kind else servers:
+        for server in servers:
             status, name = self._status.get(server), fault.targets if server.startswith(_CHOSEN) else server
+            if status is None and target_lists.name_of(server) == server:
+                return f"there is no host {server}"
             if needs_server and status == SPARE:
                 return f"{name} is a spare host, which no earlier fault adds"
             if kind and status == (REMOVED if kind.removes else _MEMBER):

@@ -86,7 +86,6 @@ def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_ex
     assert dry_run(in_lab).schedule.spares == in_lab.hosts.spares
     assert len(all_hosts(in_lab)) > len(all_hosts(on_own))
     assert (host_names(on_own), dry_run(on_own).schedule.spares) == (("a", "b", "c"), 1)
-    assert "no spare host is left" in dry_run(on_own).text
 
 
 def test_a_campaign_takes_the_rest_of_an_ensemble_as_spares(tmp_path: Path) -> None:

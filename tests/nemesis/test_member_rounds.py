@@ -1,0 +1,73 @@
+"""Storms draw changes of membership that are possible, each with a fault beside it."""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import Any
+
+import pytest
+
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import BACKENDS, Fault, default_kinds, resolve
+from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, PARTNERS, REMOVE, REPLACE, Changes
+from onethrone.nemesis.possible_changes import impossible
+from onethrone.nemesis.schedule import Schedule, ScheduleError, mistakes
+from onethrone.nemesis.targets import ClusterView
+
+SEEDS = range(8)
+
+
+def drawn(seed: int, servers: int = 3, kinds: Any = MEMBER_KINDS + PARTNERS, **options: Any) -> Schedule:
+    return storm.draw(seed, servers, 120.0, capabilities=BACKENDS, kinds=kinds, **options)
+
+
+def changes_of(schedule: Schedule) -> list[Fault]:
+    return [fault for fault in schedule.faults if fault.kind in MEMBER_KINDS]
+
+
+@pytest.mark.parametrize("servers", [3, 5])
+@pytest.mark.parametrize("changes", [Changes(), Changes(spares=0), Changes(spares=1, same_host=False)], ids=str)
+def test_drawn_changes_are_possible_and_keep_three_voters(servers: int, changes: Changes) -> None:
+    for schedule in (drawn(seed, servers, changes=changes) for seed in SEEDS):
+        assert not list(mistakes(schedule))
+        assert not impossible(schedule.faults, servers)
+        assert schedule.spares <= changes.spares
+        assert min(accumulate((f.kind == ADD) - (f.kind == REMOVE) for f in changes_of(schedule))) >= 3 - servers
+        assert changes.same_host or all(f.targets != "removed" and "onto" not in f.params for f in schedule.faults)
+        assert not any("join" in fault.params for fault in schedule.faults)
+        assert sum(fault.for_s is None for fault in schedule.faults) == 1  # more could leave no majority of three
+
+
+def test_a_fault_strikes_at_each_change_once_the_system_accepts_changes() -> None:
+    victims = set()
+    for schedule in (drawn(seed, changes=Changes(settle_s=5.0)) for seed in SEEDS):
+        assert {fault.kind for fault in changes_of(schedule)} == set(MEMBER_KINDS)
+        for change in changes_of(schedule):
+            [partner] = [f for f in schedule.faults if f is not change and -5 < f.at_s - change.at_s <= 1.5]
+            assert partner.kind in PARTNERS
+            assert change.at_s < schedule.end_s(partner)
+            victims.add(partner.targets.replace(change.id, "own"))
+    assert victims == {"leader", "follower", "@own", "@own.1", "@own.2"}
+
+
+def test_a_drawn_removal_is_skipped_if_an_earlier_addition_has_failed() -> None:
+    removal = next(fault for fault in drawn(1).faults if fault.kind == REMOVE)
+    three, four = (ClusterView(("n1", "n2", "n3", "n4")[:count], leader="n1") for count in (3, 4))
+    assert [len(resolve(removal, view, 1).hosts) for view in (three, four)] == [0, 1]
+
+
+def test_the_rounds_before_the_first_change_are_drawn_as_without_changes() -> None:
+    without, changing = (drawn(3, kinds=[*default_kinds(), *more]) for more in ((), MEMBER_KINDS))
+    count = changing.faults.index(changes_of(changing)[0]) - 1
+    assert count > 5
+    assert changing.faults[:count] == without.faults[:count]
+
+
+@pytest.mark.parametrize(("kind", "changes"), [(REMOVE, Changes()), (ADD, Changes(0)), (REPLACE, Changes(0, False))])
+def test_a_kind_that_cannot_be_drawn_is_refused(kind: str, changes: Changes) -> None:
+    with pytest.raises(ScheduleError, match=f"no {kind} can be drawn"):
+        drawn(1, kinds=[kind, "kill"], changes=changes)
+
+
+def test_a_campaign_aims_no_change_at_an_election() -> None:
+    assert {pair.kind for pair in storm.drawable(MEMBER_KINDS + PARTNERS)} == set(PARTNERS)
