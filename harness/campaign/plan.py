@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
@@ -92,6 +92,7 @@ REFUSALS = {"refusals": ("refuse",)}
 MEMBERS = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
 """A default fault set for systems whose members can change, on hosts that are made for each run."""
 
+FaultSets = dict[str, tuple[str, ...]]
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 
@@ -583,9 +584,10 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     simulator, given = plan.simulator, document.get("simulator")
     if not (isinstance(given, dict) and "processes" in given) and all(SIMULATOR not in t.on for t in targets):
         simulator = msgspec.structs.replace(simulator, processes=0)
-    if "fault_sets" not in document:
-        plan, targets = _with_special_fault_sets(plan, targets)
-    fitted = tuple(_with_useful_fault_sets(plan, target) for target in targets)
+    special = [{} if "fault_sets" in document else _special_fault_sets(plan, target) for target in targets]
+    usual = plan.fault_sets
+    plan = msgspec.structs.replace(plan, fault_sets=usual | {name: own[name] for own in special for name in own})
+    fitted = tuple(_with_useful_fault_sets(plan, each, usual | own) for each, own in zip(targets, special, strict=True))
     return msgspec.structs.replace(plan, targets=fitted, simulator=simulator)
 
 
@@ -601,18 +603,8 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
     return target.servers
 
 
-def _with_special_fault_sets(plan: CampaignPlan, targets: list[Target]) -> tuple[CampaignPlan, list[Target]]:
-    """The default fault sets, and one more for the targets with a lease, or with members that can change."""
-    special = [_special_fault_sets(plan, target) for target in targets]
-    fault_sets = plan.fault_sets | {name: kinds for own in special for name, kinds in own.items()}
-    names = [(*plan.fault_sets, *own) for own in special]
-    return msgspec.structs.replace(plan, fault_sets=fault_sets), [
-        each if each.fault_sets or own == tuple(fault_sets) else msgspec.structs.replace(each, fault_sets=own)
-        for each, own in zip(targets, names, strict=True)
-    ]
-
-
-def _special_fault_sets(plan: CampaignPlan, target: Target) -> Mapping[str, tuple[str, ...]]:
+def _special_fault_sets(plan: CampaignPlan, target: Target) -> FaultSets:
+    """The default fault set that a target gets for its lease, or because its members can change."""
     if registry.is_lease(target.system):
         return REFUSALS
     with suppress(UsageError):  # `_wrong_workers` names it
@@ -636,8 +628,8 @@ def _default_name(target: Target, others: Collection[Target]) -> str:
     return next(free for free in chain([name], (f"{name}-{n}" for n in count(2))) if free not in taken)
 
 
-def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
-    """If the target names no fault sets, leave out those that are useless without the kinds that it cannot have.
+def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSets) -> Target:
+    """If the target names no fault sets, it gets those offered ones that are useful with the kinds that it can have.
 
     A set is useless if none of its kinds remain, or if an intact set has all that do.
     """
@@ -645,14 +637,13 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target) -> Target:
         unsupported = set(unsupported_faults(plan, target))
     except UsageError:  # `_wrong_workers` names it
         return target
-    left = {name: set(kinds) - unsupported for name, kinds in plan.fault_sets.items()}
-    whole = [name for name, kinds in plan.fault_sets.items() if unsupported.isdisjoint(kinds)]
+    left = {name: set(kinds) - unsupported for name, kinds in offered.items()}
+    whole = [name for name, kinds in offered.items() if unsupported.isdisjoint(kinds)]
     useful = tuple(
         name for name in left if name in whole or (left[name] and not any(left[name] <= left[other] for other in whole))
     )
-    return (
-        target if target.fault_sets or len(useful) == len(left) else msgspec.structs.replace(target, fault_sets=useful)
-    )
+    is_settled = target.fault_sets or len(useful) == len(plan.fault_sets)
+    return target if is_settled else msgspec.structs.replace(target, fault_sets=useful)
 
 
 def _fitted(plan: CampaignPlan, target: Target) -> Target:

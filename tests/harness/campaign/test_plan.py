@@ -9,11 +9,21 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.journal import SIMULATOR
-from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
+from onethrone.harness.campaign.plan import (
+    CampaignPlan,
+    fault_sets_of,
+    hosts_of,
+    load,
+    run_lengths_s,
+    run_plan,
+    seconds_of,
+)
 from onethrone.harness.campaign.plan_template import TEMPLATE
 from onethrone.harness.campaign.rotation import combinations, nth_combination
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import system_of, time_limit_s
+from onethrone.harness.runs.run_schedule import draw, with_spares
+from onethrone.nemesis.faults import BACKENDS, KINDS
 from tests.support.paths import ROOT
 from tests.toys.claimant import ClaimantSettings
 
@@ -217,7 +227,7 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
 
 def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(tmp_path: Path) -> None:
     plan = load(write(tmp_path, "targets = [{system = 'mongodb'}]"))
-    assert plan.targets[0].fault_sets == ("all", "crashes", "network")
+    assert plan.targets[0].fault_sets == ("all", "crashes", "network", "members")
 
 
 def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
@@ -270,3 +280,16 @@ def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: 
 def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="30 s is too short"):
         load(write(tmp_path, f"time.limit_s = 30\n{NATS}"))
+
+
+@pytest.mark.parametrize(("ensemble", "changing"), [("lab:3", {"all", "members"}), ("a,b,c,d,e", set())])
+def test_a_default_night_changes_members_where_it_can_make_spares(
+    ensemble: str, changing: set[str], tmp_path: Path
+) -> None:
+    text = f'targets = [{{ system = "etcd" }}, {{ system = "onethrone" }}]\n[hosts]\nensembles = ["{ensemble}"]'
+    plan = load(write(tmp_path, text))
+    for target, expected in zip(plan.targets, (changing, set()), strict=True):
+        hosts = hosts_of(plan, ensemble, 3)
+        runs = {name: with_spares(run_plan(plan, hosts, target, name, 1, "")) for name in fault_sets_of(plan, target)}
+        drawn = {name: draw(run, system_of(run), set(BACKENDS)).schedule.faults for name, run in runs.items()}
+        assert {name for name in drawn if any(KINDS[fault.kind].changes_members for fault in drawn[name])} == expected

@@ -58,7 +58,7 @@ def text_of(schedule: Schedule) -> str:
     ],
 )
 def test_an_impossible_change_is_refused_before_the_run(text: str, error: str) -> None:
-    options = Options(system="pysyncobj", hosts="lab:3", schedule=faults(text))
+    options = Options(system="etcd", hosts="lab:3", schedule=faults(text))
     with contextlib.ExitStack() as stack, pytest.raises(UsageError, match=error) if error else contextlib.nullcontext():
         dry_run(plan_of(options, stack, dry_run=True)[0])
 
