@@ -43,6 +43,7 @@ from onethrone.harness.simulator.bug_search import (
 )
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
+from onethrone.harness.simulator.nemesis import models_of
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
@@ -204,6 +205,8 @@ def simulate_command(**values: Any) -> int:
             return _run_one(saver, saver.recipe(seed), options)
         if spec.schedule is None:  # a length that is too short is one error, not one for each seed
             schedule_for_seed(0, spec.servers, spec.settings, draw_parameters(0))
+        else:  # and so is a fault that cannot be simulated
+            models_of(spec.schedule)
         progress = Progress(quiet=options.quiet)
         if spec.bug == "all":
             return _find_all_bugs(spec, sizes, options, progress)

@@ -113,7 +113,7 @@ class SimulatedNemesis:
         self._on_phase = phase
         self._random = random.Random(f"nemesis {schedule.seed}")
         self._scheduler = NemesisScheduler(schedule)
-        models = _models_of(schedule)
+        models = models_of(schedule)
         if problems := [f"{wrong.fault}: {wrong.message}" for wrong in schedule.unknown_hosts(world.hosts)]:
             raise UsageError("\n".join(problems), remedy="Name one of these hosts, or a target such as leader.")
         self._events = events
@@ -264,7 +264,7 @@ def _model_name(fault: Fault) -> str:
     return KINDS[fault.kind].simulation_of(fault.params)
 
 
-def _models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
+def models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
     """The fault models that the schedule needs, by their names.  Raises UsageError if a fault has none."""
     known, needed = fault_models(), {}
     for fault in schedule.faults:

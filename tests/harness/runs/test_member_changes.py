@@ -29,6 +29,7 @@ from onethrone.harness.systems.members import MemberChange, Reconfiguration, Ser
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Fault, Request
 from onethrone.nemesis.schedule import Schedule
+from tests.support import lab_runs
 from tests.support.paths import ROOT
 
 HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
@@ -193,6 +194,23 @@ def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: A
     with contextlib.ExitStack() as resources, pytest.raises(UsageError, match=error):  # noqa: PT012 - either may raise
         plan, _ = plan_of(options | {"schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
         dry_run(plan)
+
+
+def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Path) -> None:
+    schedule = ROOT / "examples/schedules/members-removed-returns.toml"
+    result = lab_runs.onethrone("simulate", "--schedule", schedule, "--jobs", "1", "--results", tmp_path)
+    assert (result.returncode, result.stderr.count("replace-member cannot be simulated")) == (254, 1), result.stderr
+
+
+@pytest.mark.system
+def test_etcd_replaces_its_leader(tmp_path: Path) -> None:
+    schedule = tmp_path / "replace.toml"
+    schedule.write_text('fault = [{ kind = "replace-member", targets = "leader" }]')
+    arguments = ("--system", "etcd", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    lab_runs.assert_valid_unless_starved(lab_runs.onethrone("run", *arguments), tmp_path)
+    ops = read(lab_runs.latest_run(tmp_path))
+    steps = [op.value["action"] for op in ops if (op.f, op.type) == ("reconfigure", "ok")]
+    assert steps == ["remove", "add-learner", "promote"]
 
 
 def outcomes_of_changes(run: onethrone.Run) -> list[str]:
