@@ -29,6 +29,7 @@ from onethrone.harness.systems.members import MemberChange, Reconfiguration, Ser
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Fault, Request
 from onethrone.nemesis.schedule import Schedule
+from tests.support import lab_runs
 from tests.support.paths import ROOT
 
 HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
@@ -108,7 +109,7 @@ def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", *
     return Fault(id, f"{verb}-member", 0.0, for_s, targets, params=params)
 
 
-LIKE_ETCD = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
+LIKE_ETCD: Any = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
 
 
 @pytest.mark.usefixtures("brisk")
@@ -191,8 +192,25 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
 )
 def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: Any, error: str) -> None:
     with contextlib.ExitStack() as resources, pytest.raises(UsageError, match=error):  # noqa: PT012 - either may raise
-        plan, _ = plan_of({**options, "schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
+        plan, _ = plan_of(options | {"schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
         dry_run(plan)
+
+
+def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Path) -> None:
+    schedule = ROOT / "examples/schedules/members-removed-returns.toml"
+    result = lab_runs.onethrone("simulate", "--schedule", schedule, "--jobs", "1", "--results", tmp_path)
+    assert (result.returncode, result.stderr.count("replace-member cannot be simulated")) == (254, 1), result.stderr
+
+
+@pytest.mark.system
+def test_etcd_replaces_its_leader(tmp_path: Path) -> None:
+    schedule = tmp_path / "replace.toml"
+    schedule.write_text('fault = [{ kind = "replace-member", targets = "leader" }]')
+    arguments = ("--system", "etcd", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    lab_runs.assert_valid_unless_starved(lab_runs.onethrone("run", *arguments), tmp_path)
+    ops = read(lab_runs.latest_run(tmp_path))
+    steps = [op.value["action"] for op in ops if (op.f, op.type) == ("reconfigure", "ok")]
+    assert steps == ["remove", "add-learner", "promote"]
 
 
 def outcomes_of_changes(run: onethrone.Run) -> list[str]:
