@@ -342,8 +342,9 @@ class Deployment:
         """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
 
         def run(argv: Sequence[str]) -> str:
-            command = self._release_on[host].with_programs(host, argv)
-            result = self._cluster.remotes[host].run(command, deadline_s=deadline_s, check=False)
+            remote = self._cluster.remotes[host]
+            command = remote.limited(deadline_s, *self._release_on[host].with_programs(host, argv))
+            result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
             if result.status != 0:
                 why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
                 error = OperationFailed if result.status == REFUSED else OutcomeUnknown

@@ -52,6 +52,8 @@ class MemberPolls:
         self._query = query
         self._monitor = monitor
         self._lock = threading.Lock()
+        self.problems: dict[str, str] = {}
+        """By host, why its last poll got no list."""
         self._steps = 0
         self._last: dict[str, tuple[_Round, Members]] = {}
         self._stopped = threading.Event()
@@ -90,19 +92,19 @@ class MemberPolls:
             return may_be_member and (bool(membership.undecided) or listed != membership.members)
 
     def _watch(self, host: str) -> None:
-        last_problem = ""
         while not self._stopped.wait(PERIOD_S):
             try:
                 if self._is_due(host):
                     self._poll(host)
             except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
-                if str(error) != last_problem:
-                    last_problem = str(error)
-                    LOG.info("%s: no list of members: %s", host, error or type(error).__name__)
+                if (problem := str(error) or type(error).__name__) != self.problems.get(host):
+                    self.problems[host] = problem
+                    LOG.info("%s: no list of members: %s", host, problem)
 
     def _poll(self, host: str) -> None:
         round_ = self._round(host)
         members = self._in_order(self._query(host))
+        self.problems.pop(host, None)
         with self._lock:
             if round_ == self._round(host) and self._last.get(host) != (round_, members):
                 self._monitor.report(host, "members", msgspec.to_builtins(members), controller_ns=time.monotonic_ns())

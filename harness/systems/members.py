@@ -38,7 +38,7 @@ class ServerAccess:
     Attributes:
         host: Its host.
         connect: Opens a connection to a TCP port of that host.
-        run: Runs a command on that host, in the environment of `ServerSpec.prepare`, and returns its standard output.
+        run: Runs a command on that host, as root and with the server's programs, and returns its standard output.
             Raises `OperationFailed` with its standard error if it exits with `REFUSED`, and `OutcomeUnknown` if it
             fails in another way or takes too long.
         deadline_s: Seconds within which the function must return.

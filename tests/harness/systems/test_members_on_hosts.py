@@ -1,4 +1,4 @@
-"""Real ZooKeeper and pysyncobj change their members in a lab.  Every change takes effect, and the run is valid."""
+"""Real systems change their members in a lab.  Every change takes effect, and the run is valid."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 FAST = {
     "zookeeper": ("tick_ms=500", "init_limit=4", "sync_limit=2", "max_notification_interval_ms=1000"),
     "pysyncobj": ("connection_retry_s=0.5", "leader_fallback_s=3"),
+    "mongodb": ("election_s=2",),
+    "ovsdb": (),
 }
 
 
