@@ -64,7 +64,7 @@ class EtcdSession(ClientSession):
             raise self._fail(describe_error(error)) from None
         if response.status == http.client.OK:
             return result
-        code, reason = result.get("code"), str(result.get("error") or response.reason)
+        code, reason = result.get("code"), str(result.get("error") or result.get("message") or response.reason)
         if code in _REFUSED:
             raise OperationFailed(reason, code)
         raise self._fail(reason, code if isinstance(code, int) else None)
