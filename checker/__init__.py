@@ -13,6 +13,8 @@ Tracking the cluster
     fault_effects    what faults do to hosts and links, as bit sets
     quorums          majority and hierarchical quorums
     fault_state      which faults are active, and which servers run
+    membership       who is a member, and which changes are undecided
+    member_record    what those changes mean for the checkers
     majority         which voters form the healthy majority that must have a leader
     intervals        when each server may have led or followed, given clock errors
     cluster_state    all of that, and the servers' last reports, for one group at one instant

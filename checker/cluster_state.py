@@ -10,6 +10,8 @@ A server whose data a fault has changed is *recovering* until it leads or follow
 neither its exit nor its boot is held against it.  It is recovering again if it exits or drops out alone, either within
 the bound for booting after it rejoined, or at any time while its data is corrupt.
 
+The voters may change (`checker.member_record`).  `voter_set`, `voters` and `quorums` are those of the instant.
+
 An unreported field matches anything: a follower that names no leader or epoch is taken to follow whoever leads.
 
 The time of a host's report has an error bound.  So a window opens at `settled`, when everything that caused it has
@@ -30,11 +32,12 @@ from typing import Any
 
 from onethrone.checker.fault_effects import Effect
 from onethrone.checker.fault_state import FaultState
-from onethrone.checker.gray_faults import GrayFault
+from onethrone.checker.gray_faults import Gray, GrayFault
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
 from onethrone.checker.majority import VoterSet
-from onethrone.checker.schema import Repaired, RunOp, State, Stopped, Stored
+from onethrone.checker.member_record import MemberRecord
+from onethrone.checker.schema import Members, Reconfigure, Repaired, RunOp, State, Stopped, Stored
 from onethrone.checker.write_log import WriteLog
 
 EXITS_MAX = 1000
@@ -148,9 +151,9 @@ class ClusterState(ServerStates):
         """Lines that are missing from the history, once it was read to its end."""
         self.now = 0
         """The greatest `time`, in ns, of the ops so far."""
+        self.members = MemberRecord(run)
         self.voter_set = VoterSet(run)
-        self.quorums = self.voter_set.quorums
-        self.voters = run.voters
+        self.quorums, self.voters = self.voter_set.quorums, run.voters
         self.effects = run.effects
         self.intervals = RoleIntervals(hosts)
         self.writes = WriteLog(run.detection_ns)
@@ -184,7 +187,7 @@ class ClusterState(ServerStates):
         self.due_snapshot: tuple[ServerStates, list[dict[str, Any]]] | None = None
         """The servers and the active faults at `snapshot_due`."""
         self._leaders_at_start: dict[str, tuple[str, ...]] = {}  # by active fault
-        self._once_healthy = self._joins = 0
+        self._once_healthy = self._joins = self._joining = 0
         self._unseen = self.effects.downs
         self._reports_followers = "convergence" not in run.unjudged
         self._report_times: dict[Process, _ReportTimes] = {host: _ReportTimes() for host in hosts}
@@ -223,6 +226,8 @@ class ClusterState(ServerStates):
                 times.last_state = -FOREVER
         elif op.process == "nemesis":
             self._note_leaders(op.value.fault)
+        if self.members.last_step is not None or type(op.value) is Reconfigure or type(op.value) is Members:
+            changed = self._follow_members(op) or changed
         if changed:
             self._unseen &= self.fault_state.unseen
             if self.fault_state.data.changes:
@@ -233,6 +238,25 @@ class ClusterState(ServerStates):
                     self.states[host] = None
                     self._set_role(op, host, None, False, False)
             self._update_health()
+
+    def _follow_members(self, op: Op) -> bool:
+        """Returns whether the op changed the roles, or decided a change."""
+        if op.index in self.members.new_servers:
+            down = self.effects.down[str(op.process)]
+            self.recovering &= ~down
+            self.fault_state.data.corrupted &= ~down
+            self._rejoined_at.pop(str(op.process), None)
+        changed = self.members.feed(op, self.fault_state, (*self.leading, *self.followers), self.now)
+        if changed:
+            self._take_voters()
+        return changed or self.members.decided_by is op
+
+    def _take_voters(self) -> None:
+        roles = self.members.roles
+        self.voter_set = VoterSet(self.run, roles)
+        self.quorums, self._joining = self.voter_set.quorums, roles.joining
+        self.voters = sorted(self.effects.hosts_in(roles.voters), key=self.run.sid)
+        self._joins += 1
 
     def _note_leaders(self, fault: str) -> None:
         if fault not in self.fault_state.faults:
@@ -302,6 +326,11 @@ class ClusterState(ServerStates):
         self.states[host] = state
         self.state_ops[host] = op.index
         relevant = self._take_role(op, host, state, relevant)
+        if self._joining and self._joining & self.effects.down[host] and state.has_joined:
+            self.members.note_joined(host, self.now)
+            self._take_voters()
+            self._update_health()
+            relevant = True
         if self.recovering or host in self._rejoined_at:
             return self._note_membership(op, host) or relevant
         return relevant
@@ -471,7 +500,7 @@ class ClusterState(ServerStates):
         health, fault_state = self.health, self.fault_state
         silent = health.offline
         if not self._reports_followers or self.run.complete_reports is False:  # a follower may then work unreported
-            silent &= fault_state.offline
+            silent &= fault_state.offline | self._unseen & self.voter_set.spares
         key = (host, silent | ~others)
         quorate = health.quorate.get(key)
         if quorate is None:
@@ -479,14 +508,14 @@ class ClusterState(ServerStates):
         return quorate
 
     def converged(self, without: int = 0) -> bool:
-        """Whether there is a healthy majority, one of its members leads, and all others follow it.
+        """Whether there is a healthy majority, one of its members leads, and all other sure voters in it follow.
 
         Args:
             without: Members that need not follow, and must not be the leader.
         """
-        members = self.health.members & ~without
+        members, undecided = self.health.members & ~without, self.voter_set.undecided
         for leader, followers in self.followers.items():
-            if members & self.effects.down[leader] and not members & ~followers:
+            if members & self.effects.down[leader] and not members & ~(followers | undecided):
                 return True
         return False
 
@@ -503,7 +532,8 @@ class ClusterState(ServerStates):
 
     def describe_doubt(self) -> str:
         """Explains why there is no healthy majority, although the verified faults would leave one."""
-        silent = self.effects.hosts_in((self._unseen | self.health.maybe_restarted) & self.voter_set.voters)
+        unseen = self._unseen & ~self.voter_set.spares
+        silent = self.effects.hosts_in((unseen | self.health.maybe_restarted) & self.voter_set.voters)
         if silent and self.fault_state.possible == self.fault_state.verified:
             return f"no report had arrived from {', '.join(silent)}"
         if self.fault_state.possible == self.fault_state.verified:
@@ -520,15 +550,17 @@ class ClusterState(ServerStates):
         starved = self.fault_state.starvation.periods
         return all(host in starved for host in self.voters) and not self._once_healthy & self.voter_set.voters
 
-    def gray_faults(self) -> dict[str, GrayFault]:
-        """Returns, by name, the faults that leave a member or link gray beside a healthy majority."""
-        if not (gray := self.health.gray_effects):
+    def gray_faults(self) -> dict[str, Gray]:
+        """Returns, by name, the faults that leave a member or link gray, and the removals of servers that linger."""
+        gray, lingering = self.health.gray_effects, self.health.conditions.lingering
+        if not gray and not lingering:
             return {}
-        return {
+        faults: dict[str, Gray] = {
             name: GrayFault(fault, fault.possible & gray, self._leaders_at_start.get(name, ()))
             for name, fault in self.fault_state.faults.items()
             if fault.possible & gray
         }
+        return faults | self.members.removed(lingering)
 
     def active_faults(self) -> list[dict[str, Any]]:
         """Returns the faults that may be active, in the form of `Violation.faults`."""

@@ -7,6 +7,7 @@ the whole history.
 A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
 without a quorum, or a server boots or has yet to rejoin after a data fault.  Or a majority that has a leader has not
 acknowledged a write: none at all although clients have tried, or in a recovery phase none lately.
+A wait also goes on while a change of members is undecided, for the bound of `convergence` since the last step.
 Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
 stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
 
@@ -94,7 +95,7 @@ class ConvergenceWatch:
         self._tried_ns: dict[str | None, int] = {}
         """By server, when a client last sent it a write, or failed to connect."""
         self._step_ns = 0
-        """The time of the last op of the nemesis."""
+        """The time of the last op of the nemesis, or of a change of members."""
         self._started_ns: int | None = None
         """When the last fault began, unless a stop has followed."""
         self._write_ns: int | None = None
@@ -116,10 +117,10 @@ class ConvergenceWatch:
                         self._acknowledged.append(op.time)
                     self._write_ns = op.time if op.type == "ok" else self._write_ns or 0
                 continue
-            if op.process == "nemesis":
+            if op.process == "nemesis" or op.f == "reconfigure":
                 self._step_ns = max(self._step_ns, op.time)
                 if op.type == "invoke":
-                    self._started_ns = op.time if op.value["step"] == "start" else None
+                    self._started_ns = op.time if op.process != "nemesis" or op.value["step"] == "start" else None
             if op.f != "stored":  # no promise about time reads it
                 self._held_back.append(_copy(op))
 
@@ -190,7 +191,8 @@ class ConvergenceWatch:
         if any(op.process in ("nemesis", "controller") for op in self._held_back):
             return ""
         groups = self._groups()
-        if any(group.clock_runs(now_ns) for group in groups):
+        may_be_decided = now_ns - self._step_ns < PAST_BOUND * bound_ns(run)
+        if any(group.clock_runs(now_ns) or (may_be_decided and group.is_undecided) for group in groups):
             return ""
         unserved = [group for group in groups if self._owes_write(group, now_ns)]
         if any(group.write_clock_runs(now_ns) for group in unserved):
@@ -274,7 +276,9 @@ class _Group:
         if cluster.fault_state.possible:  # another fault may keep it from rejoining
             recovering = 0
         booting = (cluster.health.booting & cluster.servers | recovering) & ~cluster.fault_state.unhealthy
+        booting &= ~cluster.voter_set.roles.outsiders
         self._booting = cluster.effects.hosts_in(booting if self._claims_convergence else 0)
+        self.is_undecided = cluster.members.membership.has_undecided
 
     def clock_runs(self, now_ns: int) -> bool:
         """Whether a host has yet to answer the nemesis, or the servers still have time to meet a bound."""
@@ -337,8 +341,8 @@ class _Group:
         return any(part.overdue_at is not None for part in parts)
 
     def overdue(self) -> bool:
-        """Given that no clock runs: whether a leader has not stepped down, or a server has not booted."""
-        return bool(self._losses or self._booting)
+        """Given that no clock runs: whether a step-down, a boot or the decision of a change is still missing."""
+        return bool(self._losses or self._booting or self.is_undecided)
 
     def between_faults(self) -> bool:
         """Whether the storm has paused."""

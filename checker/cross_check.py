@@ -16,7 +16,7 @@ This takes a second pass over the history, so it is done only if there is a susp
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
 import msgspec
@@ -76,7 +76,8 @@ def find_namings(
     intervals: Mapping[str, list[RoleInterval]],
     boots: Mapping[str, list[tuple[int, int]]],
     partners: Mapping[str, list[str]] | None,
-    cluster: ClusterState,
+    suffice: Callable[[list[str]], bool],
+    run: RunOp,
 ) -> list[Naming]:
     """Finds where enough servers may follow one that a follower names.
 
@@ -85,11 +86,11 @@ def find_namings(
         intervals: The roles of each server that can lead or follow in it.
         boots: By host, when its server ran without having reported a state, in ns.  Only then may any other server
             lead: at other times it is down, paused or cut off.
-        partners: In a gray window, whom each of them reaches, and a quorum is enough.  With None, all must follow.
-        cluster: The group.
+        partners: In a gray window, whom each of them reaches.  With None, all reach each other.
+        suffice: Whether a leader and its followers are enough.
+        run: The group.
     """
-    namings, run = [], cluster.run
-    suffice = (lambda hosts: intervals.keys() <= {*hosts}) if partners is None else cluster.voter_set.are_quorum
+    namings = []
     for follower, own in sorted(intervals.items()):
         for interval in own:
             if interval.leads or interval.since > suspect.until or interval.until < suspect.since:

@@ -29,6 +29,7 @@ from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.record import LeaseRecord
 from onethrone.checker.majority import VoterSet
+from onethrone.checker.member_record import ChangeReader
 from onethrone.checker.parsing import FastParser, check_process, parse_value
 from onethrone.checker.promises.durability import ClientRecord
 from onethrone.checker.promises.interface import (
@@ -57,6 +58,7 @@ from onethrone.checker.schema import (
     GroupOp,
     InvalidValue,
     Phase,
+    Reconfigure,
     RunOp,
     ServiceExit,
     Started,
@@ -104,6 +106,7 @@ class Dispatcher:
         self.exits: ExitRecord | None = None
         """What `no-crash` is judged from; None if the faults are not known, or only some promises are checked."""
         self._read_log = ReadLog()
+        self._changes = ChangeReader(set())
         self.by_group: dict[str | None, GroupDispatcher] = {}
         """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
         self._voter_sets: dict[int, VoterSet] = {}
@@ -186,7 +189,7 @@ class Dispatcher:
         """Parses the queued ops, and moves them to the reorder buffer."""
         unparsed, self.unparsed = self.unparsed, []
         self._batch_size += len(unparsed)
-        for op in unparsed:
+        for op in self._changes.sift(unparsed) if self._changes.emptied else unparsed:  # only the last can be a change
             if self._fast_parser is not None and not self.ended and self._fast_parser.parse(op):
                 self.order.push(op)
             else:
@@ -220,6 +223,8 @@ class Dispatcher:
             self.phase = op.value.phase
         elif type(op.value) is FaultOp:
             self._drop_if_idle(op, op.value)
+        elif type(op.value) is Reconfigure:
+            self._changes.feed(op, op.value)
         self.ended = type(op.value) is End
         self.order.push(op)
 
@@ -257,6 +262,7 @@ class Dispatcher:
     def _start_run(self, run: RunOp) -> None:
         self.run, self._fast_parser = run, FastParser(run)
         self.cluster = cluster = ClusterState(run, self.horizon)
+        self._changes = ChangeReader(cluster.members.new_servers)
         if not self.promises:
             self.exits = ExitRecord(cluster, lambda: self.clusters) if run.faults_known else None
             promises = catalog.promises_of(run.election).values()

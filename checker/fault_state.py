@@ -43,7 +43,9 @@ from onethrone.checker.schema import (
     FaultOp,
     GroupOp,
     Healed,
+    Members,
     Phase,
+    Reconfigure,
     Recovered,
     Repaired,
     RunOp,
@@ -56,6 +58,8 @@ from onethrone.checker.wrong_names import WrongNames
 
 HEALS_MAX = 1000
 """Maximum number of `healed` reports that are kept.  A host sends at most one a lease."""
+
+_WITHOUT_EFFECT = frozenset({GroupOp, Reconfigure, Members, *CANDIDATE_TYPES})
 
 
 class ActiveFault:
@@ -222,7 +226,7 @@ class FaultState:
                 self.shutdown_at = min(self.shutdown_at, op.time)
         elif type(value) is End:
             self.ended = op.time
-        elif type(value) is not GroupOp and type(value) not in CANDIDATE_TYPES:
+        elif type(value) not in _WITHOUT_EFFECT:
             self._feed_report(op, str(op.process), value)
             return True
         return False

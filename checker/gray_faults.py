@@ -3,7 +3,7 @@
 The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
 
     class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port", "bad link"
-              or "wrong name"
+              "wrong name" or "removed server"
     members   the gray servers;   links   the gray links, each as [sender, receiver]
     role      "leader" if a server that it was aimed at led when it began; otherwise "follower"
     shape, port   as in its op;   until   when it ended, in nanoseconds of the run
@@ -30,6 +30,7 @@ import msgspec
 from onethrone.checker.fault_effects import Effects
 from onethrone.checker.fault_state import ActiveFault
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.member_record import REMOVED_SERVER, Removal
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, Violation, withdrawn
 from onethrone.checker.schema import KnownLimit, RunOp
@@ -50,6 +51,10 @@ class GrayFault(NamedTuple):
     effects: int
     leaders: tuple[str, ...]
     """The servers that led when it began."""
+
+    def is_active(self, since: int, until: int) -> bool:
+        """Whether it was active at some time between these, in ns."""
+        return self.fault.since <= until and self.fault.until >= since
 
     def fields(self, layout: Effects) -> dict[str, Any]:
         """Returns it as one of a violation's `faults`."""
@@ -73,11 +78,15 @@ class GrayFault(NamedTuple):
         return plain | {key: field for key, field in optional.items() if field}
 
 
+Gray = GrayFault | Removal
+"""What can be gray beside a healthy majority."""
+
+
 def with_gray(
-    faults: list[dict[str, Any]], gray: Iterable[GrayFault], layout: Effects, since: int, overdue_at: int
+    faults: list[dict[str, Any]], gray: Iterable[Gray], layout: Effects, since: int, overdue_at: int
 ) -> list[dict[str, Any]]:
     """Returns a violation's `faults`, led by the `gray` ones that were active between these times, in ns."""
-    culprits = [one.fields(layout) for one in gray if one.fault.since <= overdue_at and one.fault.until >= since]
+    culprits = [one.fields(layout) for one in gray if one.is_active(since, overdue_at)]
     names = {culprit["fault"] for culprit in culprits}
     return [*culprits, *(fault for fault in faults if fault["fault"] not in names)]
 
@@ -127,7 +136,7 @@ def apply_limits(result: Result, run: RunOp) -> None:
     for violation in result.violations:
         gray = [fault for fault in violation.faults if "class" in fault]
         listed = [fault for fault in gray if limit_of(fault) in (run.known_limits or ())]
-        if gray and run.known_limits is None:
+        if run.known_limits is None and any(fault["class"] != REMOVED_SERVER for fault in gray):
             result.unknown = [*result.unknown, withdrawn(violation, TOO_OLD)]
         elif any(_covers(fault.get("until", FOREVER), violation) for fault in listed):
             unlisted = [fault for fault in gray if fault not in listed]

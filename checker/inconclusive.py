@@ -11,6 +11,7 @@ A history that tested nothing is never valid.  It is unknown when
 *   no promise is judged;
 *   a system that `must_recover` has no bound, and had no leader throughout full recovery;
 *   its faults are not known, because it was made from logs;
+*   a change of members is undecided at its end, or one that failed took effect (`checker.member_record`);
 *   events of a host are missing, lines are missing, or ops arrived too late to be sorted.
 
 Promises add reasons of their own (`Result.unknown`).
@@ -28,6 +29,7 @@ Each promise declares what its violations rest on (`Promise.rests_on`).
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
 *   Every violation after the start of a fault that `forgets` is withdrawn: no protocol survives a disk that loses
     synced data.  A start that failed does not count.
+*   A violation that rests on who votes is withdrawn when that is not known.
 *   In a history that was cut off, the absence of reports proves nothing after the *horizon*: 30 s before the last op,
     or 10 s and twice `RunOp.heal_after_s` if the run states that.  Later reports may have been in flight.
 """
@@ -35,7 +37,7 @@ Each promise declares what its violations rest on (`Promise.rests_on`).
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from onethrone.checker import catalog, services
 from onethrone.checker.cluster_state import ClusterState
@@ -59,6 +61,7 @@ NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
 UNDISTURBED = Reason("undisturbed", "the faults only cut clients off, and no client ran, so they tested nothing")
 STAYED_LEADERLESS = Reason("no-recovery", "nobody led in full recovery, and no bound says how long that may take")
 FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
+VOTERS_UNCERTAIN = Reason("clock-error", "the hosts' clocks are too uncertain to tell who was a voter then")
 
 WHY_CHARS = 200
 """Maximum number of characters that a verdict spends on why a line could not be used."""
@@ -94,6 +97,7 @@ def _describe_unreadable(host: str, count: int, why: str) -> str:
 
 def missing_events(
     run: RunOp,
+    idle: Collection[str],
     end: End | None,
     lines: int,
     late: Mapping[int, Process],
@@ -104,6 +108,7 @@ def missing_events(
 
     Args:
         run: The value of the first op.
+        idle: The spares whose servers never ran.  They need no counts.
         end: The value of the last op; None if the history was cut off.
         lines: The number of missing lines.
         late: The ops that could not be sorted, as index -> process.
@@ -126,7 +131,7 @@ def missing_events(
         for host in run.ensemble if run.faults_known else ():
             stream = end.streams.get(host)
             if stream is None or stream.sent is None or stream.received is None:
-                gaps[host] = f"it is unknown how many events {host} sent"
+                gaps |= {} if host in idle else {host: f"it is unknown how many events {host} sent"}
             elif stream.sent not in (stream.received, stream.received + unreadable.get(host, 0)):
                 gaps[host] = f"{host} sent {plural(stream.sent, 'event')} and {stream.received} arrived"
     by_host = {host: Reason("events-missing", why, (host,)) for host, why in gaps.items()}
@@ -169,6 +174,26 @@ def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, l
             reasons.append(withdrawn(violation, Reason("late-ops", "its reports arrived out of order")))
         else:
             standing.append(violation)
+    _keep(result, standing, reasons)
+
+
+def withdraw_for_members(result: Result, counts_quorums: bool, cluster: ClusterState) -> None:
+    """Withdraws, in place, the violations that rest on who voted at a time for which that is not known."""
+    members = cluster.members
+    if members.last_step is None or not (counts_quorums or catalog.is_liveness(result.name)):
+        return
+    standing, reasons = [], []
+    for violation in result.violations:
+        if members.contradiction is not None and violation.time >= members.contradiction[0]:
+            reasons.append(withdrawn(violation, members.contradiction[1]))
+        elif counts_quorums and members.voters_changed_near(violation.time, cluster.error_ns):
+            reasons.append(withdrawn(violation, VOTERS_UNCERTAIN))
+        else:
+            standing.append(violation)
+    _keep(result, standing, reasons)
+
+
+def _keep(result: Result, standing: list[Violation], reasons: list[Reason]) -> None:
     if not reasons:
         return
     result.violations = standing
@@ -207,15 +232,15 @@ def note_undisturbed(convergence: Result, facts: RunFacts) -> None:
         convergence.unknown = [*convergence.unknown, UNDISTURBED]
 
 
-def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: Iterable[ClusterState]) -> list[Reason]:
+def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: Sequence[ClusterState]) -> list[Reason]:
     """Returns why a run among servers tested nothing, given the results by promise and the state of each group."""
     reasons = []
     if not results["unique-leader"].stats.get("established"):
         reasons.append(Reason("no-leader-ever", "no leader was ever established"))
-    if not sum(facts.verified.values()):
-        reasons.append(Reason("no-fault", NO_FAULT))
-    elif facts.idle == sum(facts.verified.values()):
-        reasons.append(Reason("no-fault", "no fault met a single packet or sync, so none tested anything"))
+    verified = facts.verified.total()
+    if facts.idle == verified and all(cluster.members.decided_by is None for cluster in clusters):
+        why = "no fault met a single packet or sync, so none tested anything" if verified else NO_FAULT
+        reasons.append(Reason("no-fault", why))
     if any(cluster.was_always_starved() for cluster in clusters):
         reasons.append(Reason("starved", "every host was starved of CPU time for as long as its server took part"))
     return reasons

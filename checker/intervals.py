@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from onethrone.checker.history import Op
@@ -111,13 +111,16 @@ class RoleIntervals:
             self.by_host[host] = [intervals[position] for position in live]
             self._reported_at[host] = [self._reported_at[host][position] for position in live]
 
-    def may_have_converged(self, members: Iterable[str], since: int, until: int) -> list[Overlap]:
+    def may_have_converged(
+        self, members: Iterable[str], since: int, until: int, exempt: Collection[str] = ()
+    ) -> list[Overlap]:
         """Finds the times in which all `members` may have had the same leader, which is one of them.
 
         Args:
             members: The hosts of a majority.
             since: The start of the search, in nanoseconds of the run.
             until: Its end.
+            exempt: The members that may lead, and need not follow.
 
         Returns:
             The times that touch that range, sorted by start.  They may overlap.
@@ -135,7 +138,9 @@ class RoleIntervals:
                         leading.append((host, interval))
                     else:
                         follows.append(interval)
-            if not has_role:
+            if host in exempt:
+                del following[host]
+            elif not has_role:
                 return []
         overlaps: list[Overlap] = []
         for leader, lead in leading:

@@ -5,6 +5,9 @@ A quorum of healthy voters whose links all work both ways is in one of two situa
     n1 -- n2    x    n3      *apart*: every other voter is down or cut off, so `convergence` applies
     n1 -- n2 ~~~~~~~ n3      *gray*: another voter can still interfere, so `gray-failures` applies
 
+While members change (`checker.member_record`), it has to be a quorum of every possible configuration, without the
+servers that are still joining.  A removed server *lingers* beside it for as long as it can reach a member.
+
 The answer depends on who is healthy, who is offline, and which links are cut.  The same few combinations recur, so each
 is computed once.  Sets of hosts and of effects are bit sets, as in `checker.fault_effects`.
 """
@@ -16,6 +19,7 @@ from typing import NamedTuple
 
 from onethrone.checker.fault_effects import SLOWING
 from onethrone.checker.fault_state import FaultState
+from onethrone.checker.quorums import Quorum
 from onethrone.checker.schema import RunOp
 
 MEMO_MAX = 1000
@@ -25,15 +29,40 @@ SEARCH_MAX = 5000
 """Maximum number of sets of voters that one search for majorities inspects.  Twelve voters have fewer."""
 
 
+class Roles(NamedTuple):
+    """Who may have which role at one instant (docs/judging.md, "Who is a member")."""
+
+    voters: int
+    """The hosts that may be voters."""
+    sure: int
+    """Those that surely are."""
+    outsiders: int
+    """The hosts that may be no members."""
+    removed: int = 0
+    joining: int = 0
+
+    @classmethod
+    def of(cls, run: RunOp) -> Roles:
+        """Returns the roles at the start of a run."""
+        down = run.effects.down
+        voters = sum(down[host] for host in run.voters)
+        return cls(voters, voters, sum(down[host] for host, server in run.ensemble.items() if server.role == "spare"))
+
+
 class Conditions(NamedTuple):
     """Who is healthy, as far as it matters to the clock of a bound.  That starts again when they change."""
 
     connected: int = 0
-    """The voters that belong to some healthy, fully connected majority.  The other fields are 0 if that is apart."""
+    """The voters that belong to some healthy, fully connected majority.  The next four are 0 if that is apart."""
     healthy: int = 0
     offline: int = 0
     links: int = 0
     """The links between voters that are cut, and those between healthy voters that are gray."""
+    voters: int = 0
+    undecided: int = 0
+    """The voters that are not sure ones; only those of the majority, if that is apart."""
+    lingering: int = 0
+    """The removed servers that can still reach a majority."""
 
 
 NO_MAJORITY = Conditions()
@@ -63,18 +92,19 @@ class GroupHealth:
         """The servers that have no known state, but whose last state may be from after their restart."""
         self.booting = effects.downs & ~(with_state | fault_state.stopped | unseen | maybe_restarted)
         """The servers that run, and have not reported a state since they started."""
-        self.crashed = (crashed | fault_state.crashed) & voter_set.voters & ~(with_state | verified | recovering)
+        idle, unseen = unseen & voter_set.spares, unseen & ~voter_set.spares
+        self.crashed = (crashed | fault_state.crashed) & voter_set.settled & ~(with_state | verified | recovering)
         """The voters that stopped with no verified fault, and have not reported a state since."""
-        self.offline = fault_state.offline & ~maybe_restarted | effects.paused(sure) | self.booting
-        """The servers that are down, booting, or surely paused."""
+        self.offline = fault_state.offline & ~maybe_restarted | effects.paused(sure) | self.booting | idle
+        """The servers that are down, booting, or surely paused, and the spares that have never run."""
         self.members = voter_set.without(voter_set.majority(possible, sure, self.offline, healthy), recovering)
         """The healthy majority as a bit set; 0 if there is none."""
         self.majority = voter_set.quorum(self.members)
         """The healthy majority by name; None if there is none."""
-        self.conditions = Conditions(self.members)
+        self.conditions = voter_set.apart(self.members, sure, self.offline)
         """Who is healthy; `NO_MAJORITY` without a healthy majority, or if a fault that would matter is in doubt."""
         if not self.members and not (unseen | maybe_restarted) & voter_set.voters:
-            conditions = voter_set.gray(possible, self.offline, healthy & ~recovering)
+            conditions = voter_set.gray(possible, sure, self.offline, healthy & ~recovering)
             if verified == possible or conditions == voter_set.conditions(
                 verified, self.offline, with_state & ~effects.unhealthy(verified), recovering
             ):
@@ -99,19 +129,34 @@ class GroupHealth:
 
 
 class VoterSet:
-    """The voters of `run`, which may be one group of a larger run.  Answers questions about quorums under faults."""
+    """Answers questions about quorums under faults, for as long as the voters stay the same.
 
-    def __init__(self, run: RunOp) -> None:
+    Args:
+        run: The run, or one of its groups.
+        roles: Who votes.  By default, those who do at the start.
+    """
+
+    def __init__(self, run: RunOp, roles: Roles | None = None) -> None:
         self.run = run
         self.effects = run.effects
-        self.quorums = run.quorums()
-        self.voters = sum(self.effects.down[host] for host in run.voters)
+        first = Roles.of(run)
+        self.roles = roles = roles or first
+        self.spares = first.outsiders
+        self.voters = roles.voters
+        self.undecided = roles.voters & ~roles.sure
+        self.settled = roles.sure & ~roles.joining
+        """The sure voters that are not joining."""
+        changed = Quorum(self._sids(self.voters), undecided=self._sids(self.undecided))
+        self.quorums = run.quorums() if roles == first else changed
         self.unsized = self.effects.all_of("degraded", "clock", "disk") if run.known_limits is None else 0
         """The effects that explain no outage, because the history is too old to say whether they were small."""
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
         self._grays: dict[tuple[int, int, int], Conditions] = {}
         self._healths: dict[tuple[int, int, int, int, int, int], GroupHealth] = {}
+
+    def _sids(self, hosts: int) -> list[int]:
+        return [self.run.sid(host) for host in self.effects.hosts_in(hosts)]
 
     def health(
         self, fault_state: FaultState, with_state: int, crashed: int, unseen: int, maybe_restarted: int, recovering: int
@@ -180,9 +225,28 @@ class VoterSet:
     def conditions(self, active: int, offline: int, healthy: int, recovering: int) -> Conditions:
         """Returns the conditions under effects that are all certain.  The arguments are those of `majority`."""
         members = self.without(self.majority(active, active, offline, healthy), recovering)
-        return Conditions(members) if members else self.gray(active, offline, healthy & ~recovering)
+        if members:
+            return self.apart(members, active, offline)
+        return self.gray(active, active, offline, healthy & ~recovering)
 
-    def gray(self, active: int, offline: int, healthy: int) -> Conditions:
+    def apart(self, members: int, sure: int, offline: int) -> Conditions:
+        """Returns the conditions of a healthy majority that is apart, under the `sure` effects."""
+        if not self.undecided and not self.roles.removed:
+            return Conditions(members)
+        return self._with_lingering(Conditions(members, undecided=members & self.undecided), sure, offline)
+
+    def _with_lingering(self, conditions: Conditions, sure: int, offline: int) -> Conditions:
+        if not (running := self.roles.removed & ~offline):
+            return conditions
+        effects, (_, cut) = self.effects, self.effects.cut_links(sure)
+        lingering = sum(
+            effects.down[host]
+            for host in effects.hosts_in(running)
+            if conditions.connected & ~cut[effects.position[host]] & ~effects.down[host]
+        )
+        return conditions._replace(lingering=lingering)
+
+    def gray(self, active: int, sure: int, offline: int, healthy: int) -> Conditions:
         """Returns the conditions under the `active` effects, given that no healthy majority is apart."""
         effects, healthy = self.effects, healthy & self.voters
         if self.quorum(healthy) is None:
@@ -193,8 +257,9 @@ class VoterSet:
                 self._grays.clear()
             links = active & (effects.between("drops", self.voters) | effects.between("degraded", healthy))
             connected = self._find_connected(healthy, effects.cut_links(active, degraded=True)[0])
-            self._grays[key] = Conditions(connected, healthy, key[1], links) if connected else NO_MAJORITY
-        return self._grays[key]
+            conditions = Conditions(connected, healthy, key[1], links, self.voters, self.undecided)
+            self._grays[key] = conditions if connected else NO_MAJORITY
+        return self._with_lingering(self._grays[key], sure, offline)
 
     def _find_connected(self, healthy: int, cut_from: list[int]) -> int:
         """Returns the union of the quorums within `healthy` in which nobody is cut from anybody.
@@ -221,7 +286,7 @@ class VoterSet:
         if sure & effects.links:
             cut_from, _ = effects.cut_links(sure)
             silent |= cut_from[effects.position[host]]
-        return self.quorum(self.voters & (~silent | effects.down[host])) is not None
+        return self.may_be_quorum(self.voters & (~silent | effects.down[host]))
 
     def effects_within_reach(self, sure: int, health: GroupHealth) -> int:
         """Returns all effects on the voters that are neither offline nor cut off from the healthy majorities."""
@@ -240,16 +305,22 @@ class VoterSet:
         }
 
     def are_quorum(self, hosts: list[str]) -> bool:
-        """Whether these hosts, each named once, are a quorum."""
-        return self.quorum(sum([self.effects.down[host] for host in hosts])) is not None
+        """Whether these hosts, each named once, may be a quorum."""
+        return self.may_be_quorum(sum([self.effects.down[host] for host in hosts]))
+
+    def may_be_quorum(self, hosts: int) -> bool:
+        """Whether `hosts` are a quorum of some possible configuration."""
+        if self.settled == self.voters:
+            return self.quorum(hosts) is not None
+        return self.quorums.may_be_quorum(self._sids(hosts))
 
     def quorum(self, hosts: int) -> frozenset[str] | None:
-        """Returns the names of `hosts`, or None if they are not a quorum."""
+        """Returns the names of `hosts`, or None unless those that are not joining are surely a quorum."""
         if hosts not in self._quorums:
             if len(self._quorums) > MEMO_MAX:
                 self._quorums.clear()
             names = frozenset(self.effects.hosts_in(hosts))
-            self._quorums[hosts] = names if self.quorums.is_quorum(map(self.run.sid, names)) else None
+            self._quorums[hosts] = names if self.quorums.is_quorum(self._sids(hosts & ~self.roles.joining)) else None
         return self._quorums[hosts]
 
 

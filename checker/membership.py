@@ -9,6 +9,7 @@ The rules:
 
 1.  A change is undecided from its `invoke` on.  Its `ok` does not decide it: other voters may not know it yet.
 2.  It is decided when every running voter of the new configuration has listed it since, and those are a majority.
+    Nobody waits for a server whose removal the system has accepted.
 3.  A list without it decides nothing, since it may still commit.  So a list that the host's earlier role explains as
     well counts only after the change's `ok`.
 4.  A change that the system refused (`fail`) did not happen.
@@ -29,9 +30,12 @@ Example: n4 joins three voters.
 
 from __future__ import annotations
 
+from bisect import insort
+from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import product
+from operator import attrgetter
 from typing import Literal
 
 from onethrone.checker.schema import Members, Reconfigure, RunOp
@@ -50,12 +54,29 @@ def role_in(members: Members, host: str) -> MemberRole:
     return VOTER if host in members.voters else LEARNER if host in members.learners else NONE
 
 
-@dataclass
+@dataclass(eq=False)
 class _Undecided:
     change: Reconfigure
+    role: MemberRole
+    number: int
+    """Changes are numbered from 1, in the order of their `invoke`."""
     is_ambiguous: bool
     """Whether a list could show the new role although the change has not happened."""
-    reported_by: set[str] = field(default_factory=set)
+    is_accepted: bool = False
+
+
+_number = attrgetter("number")
+
+
+class _HostChanges:
+    """The undecided changes of one host, kept so that no op has to go through them all."""
+
+    def __init__(self) -> None:
+        self.entries: dict[str, _Undecided] = {}
+        self.counts: Counter[MemberRole] = Counter()
+        self.decidable: dict[MemberRole, list[_Undecided]] = {VOTER: [], LEARNER: [], NONE: []}
+        """Those that are not ambiguous, oldest first.  Lists that decide one of them decide the first."""
+        self.last_decided: Reconfigure | None = None
 
 
 class Membership:
@@ -69,6 +90,10 @@ class Membership:
         self.roles = dict(roles)
         """Each host's role after the changes that are decided."""
         self._undecided: dict[str, _Undecided] = {}
+        self._by_host = {host: _HostChanges() for host in roles}
+        self._invokes = 0
+        self._lists: dict[str, tuple[int, Members]] = {}
+        """By server, its last list, and the number of the last change before that."""
 
     @classmethod
     def of(cls, run: RunOp) -> Membership:
@@ -87,9 +112,31 @@ class Membership:
         """The changes that may or may not have happened, oldest first."""
         return [entry.change for entry in self._undecided.values()]
 
+    @property
+    def has_undecided(self) -> bool:
+        """Whether any change is undecided."""
+        return bool(self._undecided)
+
     def possible_roles(self, host: str) -> set[MemberRole]:
         """The roles that a host may have now."""
-        return {self.roles[host], *(ROLE_AFTER[change.action] for change in self.undecided if change.host == host)}
+        return {self.roles[host], *(role for role, count in self._by_host[host].counts.items() if count)}
+
+    def is_undecided(self, change: Reconfigure) -> bool:
+        """Whether the change is among `undecided`."""
+        return change.change in self._undecided
+
+    def removal(self, host: str) -> Reconfigure | None:
+        """The host's last change that has not failed, if that is a removal which was accepted or is decided."""
+        own = self._by_host[host]
+        entry = next(reversed(own.entries.values()), None)
+        change = own.last_decided if entry is None else entry.change if entry.is_accepted else None
+        return change if change is not None and change.action == "remove" else None
+
+    def not_listing(self, change: Reconfigure) -> list[str]:
+        """The voters after this undecided change that have yet to list it, running or not."""
+        entry = self._undecided[change.change]
+        hosts = self._voters_after(entry)[0] - self._listing(entry)
+        return [host for host in self.roles if host in hosts and self.removal(host) is None]
 
     def voter_sets(self) -> list[frozenset[str]]:
         """The voters of every possible configuration, smallest first."""
@@ -97,43 +144,71 @@ class Membership:
         return sorted({frozenset(hosts) - {""} for hosts in product(*choices)}, key=lambda s: (len(s), sorted(s)))
 
     def on_change(self, type: str, change: Reconfigure) -> None:
-        """Takes an op `reconfigure` of this type."""
-        if type == "invoke":
-            is_ambiguous = ROLE_AFTER[change.action] in self.possible_roles(change.host)
-            self._undecided[change.change] = _Undecided(change, is_ambiguous)
+        """Takes an op `reconfigure` of this type.  One whose host is unknown, or that is repeated, does nothing."""
+        entry = self._undecided.get(change.change)
+        if entry is None:
+            if type == "invoke" and change.host in self.roles:
+                self._add(change, ROLE_AFTER[change.action])
         elif type == "fail":
-            self._undecided.pop(change.change, None)
-        elif type == "ok" and change.change in self._undecided:
-            self._undecided[change.change].is_ambiguous = False
+            self._drop(entry)
+        elif type == "ok":
+            if entry.is_ambiguous:
+                insort(self._by_host[entry.change.host].decidable[entry.role], entry, key=_number)
+            entry.is_ambiguous, entry.is_accepted = False, True
 
     def on_members(self, reporter: str, members: Members) -> None:
         """Takes what a server lists."""
-        for entry in self._undecided.values():
-            if role_in(members, entry.change.host) == ROLE_AFTER[entry.change.action]:
-                entry.reported_by.add(reporter)
-            else:
-                entry.reported_by.discard(reporter)
+        self._lists[reporter] = (self._invokes, members)
 
     def decide(self, running: Collection[str]) -> list[Reconfigure]:
         """Applies the changes that are decided, given the hosts whose servers may be running, and returns them."""
         decided = []
-        while entry := next((each for each in self._undecided.values() if self._is_decided(each, running)), None):
-            self._apply(entry.change)
+        while self._undecided and (entry := self._next_decided(running)):
+            self._apply(entry)
             decided.append(entry.change)
         return decided
 
-    def _is_decided(self, entry: _Undecided, running: Collection[str]) -> bool:
-        host = entry.change.host
-        own = {host} if ROLE_AFTER[entry.change.action] == VOTER else set()
-        return not entry.is_ambiguous and all(
-            2 * len(voters & entry.reported_by) > len(voters) and voters.intersection(running) <= entry.reported_by
-            for voters in ((others - {host}) | own for others in self.voter_sets())
-        )
+    def _next_decided(self, running: Collection[str]) -> _Undecided | None:
+        oldest = [entries[0] for own in self._by_host.values() for entries in own.decidable.values() if entries]
+        return next((entry for entry in sorted(oldest, key=_number) if self._is_decided(entry, running)), None)
 
-    def _apply(self, change: Reconfigure) -> None:
+    def _is_decided(self, entry: _Undecided, running: Collection[str]) -> bool:
+        listing, (voters, sure) = self._listing(entry), self._voters_after(entry)
+        if len(sure & listing) <= len(voters - listing):  # the configuration with all who do not, and few who do
+            return False
+        return all(host not in running or self.removal(host) is not None for host in voters - listing)
+
+    def _listing(self, entry: _Undecided) -> set[str]:
+        return {
+            reporter
+            for reporter, (invokes, members) in self._lists.items()
+            if invokes >= entry.number and role_in(members, entry.change.host) == entry.role
+        }
+
+    def _voters_after(self, entry: _Undecided) -> tuple[set[str], set[str]]:
+        """The possible voters and the sure ones, if the change has happened."""
+        roles = {host: self.possible_roles(host) for host in self.roles} | {entry.change.host: {entry.role}}
+        return {h for h, own in roles.items() if VOTER in own}, {h for h, own in roles.items() if own == {VOTER}}
+
+    def _add(self, change: Reconfigure, role: MemberRole) -> None:
+        self._invokes += 1
+        own = self._by_host[change.host]
+        entry = _Undecided(change, role, self._invokes, is_ambiguous=role in self.possible_roles(change.host))
+        self._undecided[change.change] = own.entries[change.change] = entry
+        own.counts[role] += 1
+        if not entry.is_ambiguous:
+            own.decidable[role].append(entry)
+
+    def _drop(self, entry: _Undecided) -> None:
+        own = self._by_host[entry.change.host]
+        del self._undecided[entry.change.change], own.entries[entry.change.change]
+        own.counts[entry.role] -= 1
+        if not entry.is_ambiguous:
+            own.decidable[entry.role].remove(entry)
+
+    def _apply(self, entry: _Undecided) -> None:
         """The change also replaces the earlier undecided ones of its host."""
-        self.roles[change.host] = ROLE_AFTER[change.action]
-        changes = self.undecided
-        for earlier in changes[: changes.index(change) + 1]:
-            if earlier.host == change.host:
-                del self._undecided[earlier.change]
+        own = self._by_host[entry.change.host]
+        self.roles[entry.change.host], own.last_decided = entry.role, entry.change
+        while entry.change.change in own.entries:
+            self._drop(next(iter(own.entries.values())))

@@ -88,7 +88,7 @@ class NameOutages:
         if not cluster.has_leader():
             return [(members, "")]
         followers = max(cluster.followers.values(), key=lambda hosts: (hosts & members).bit_count())
-        return [(members, host) for host in effects.hosts_in(members & ~followers)]
+        return [(members, host) for host in effects.hosts_in(members & cluster.voter_set.settled & ~followers)]
 
     def _outage(self, majority: int, host: str, span: tuple[int, int]) -> list[Violation]:
         cluster, members = self._cluster, self._cluster.effects.hosts_in(majority)

@@ -161,6 +161,8 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
         _add_group(value, run)
     elif kind is GroupLabel:
         _check_group(value.group, run)
+    elif kind is Reconfigure or kind is Members:
+        _check_membership(op.f, value, run)
     elif kind is State or kind is Started or kind is Stored:
         _check_server(op.process, value, run)
         if kind is not Started:
@@ -347,6 +349,22 @@ def _check_group(group: str | None, run: RunOp) -> None:
             raise InvalidValue(f'group {group!r}: the run op has no "groups"')
     elif group not in run.groups:
         raise InvalidValue(f'group {group!r} is not declared by the run op or by an earlier "group" op')
+
+
+def _check_membership(f: str, value: Reconfigure | Members, run: RunOp) -> None:
+    hosts = [*value.voters, *value.learners] if isinstance(value, Members) else [value.host]
+    if outsiders := [host for host in hosts if host not in run.ensemble]:
+        advice = 'declare it there, with the role "spare" if it joins later'
+        raise InvalidValue(f"{f!r}: {outsiders[0]!r} is not a host of the run's ensemble; {advice}")
+    if len(set(hosts)) < len(hosts):
+        raise InvalidValue(f"{f!r}: {max(hosts, key=hosts.count)} is listed twice")
+    fixed = {
+        "groups": run.groups is not None,
+        "a lease": run.lease,
+        "a hierarchical quorum": run.quorum.kind != "majority",
+    }
+    if f == "reconfigure" and (feature := next((name for name, has in fixed.items() if has), None)):
+        raise InvalidValue(f"'reconfigure': the members of a run with {feature} cannot change")
 
 
 def _check_quorum(run: RunOp) -> None:

@@ -8,6 +8,12 @@ that have any weight.  Only voters count, and each once.
     False
     >>> Quorum({1, 2, 3, 4, 5, 6}, groups=[{1, 2, 3}, {4, 5, 6}]).is_quorum([1, 2, 4, 5])
     True
+
+While a change of members is undecided, a quorum may be one under every possible configuration, or only under some:
+
+    >>> growing = Quorum({1, 2, 3, 4}, undecided={4})
+    >>> growing.is_quorum([1, 2]), growing.may_be_quorum([1, 2]), growing.is_quorum([1, 2, 4])
+    (False, True, True)
 """
 
 from __future__ import annotations
@@ -22,6 +28,7 @@ class Quorum:
         voters: The sids of the participants.
         groups: For a hierarchical quorum, the sids of each group.  Empty for a majority.
         weights: Sid -> weight.  The default weight is 1.
+        undecided: Those of the `voters` that may be none.  Only for a majority.
     """
 
     def __init__(
@@ -29,19 +36,28 @@ class Quorum:
         voters: Collection[int],
         groups: Iterable[Collection[int]] = (),
         weights: Mapping[int, int] | None = None,
+        undecided: Collection[int] = (),
     ) -> None:
         self.voters = frozenset(voters)
+        self.undecided = frozenset(undecided)
         self.groups = [frozenset(group) & self.voters for group in groups]
         self.weights = dict(weights or {})
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
-        """Whether `sids` contain a quorum.  Duplicates, observers and unknown sids do not count."""
+        """Whether `sids` surely contain a quorum.  Duplicates, observers and unknown sids do not count."""
         present = self.voters.intersection(sids)
         if not self.groups:
-            return 2 * len(present) > len(self.voters)
+            return len(present - self.undecided) > len(self.voters) - len(present)
         weighted = [group for group in self.groups if self._weight(group) > 0]
         agreed = [group for group in weighted if 2 * self._weight(group & present) > self._weight(group)]
         return 2 * len(agreed) > len(weighted)
+
+    def may_be_quorum(self, sids: Iterable[int]) -> bool:
+        """Whether `sids` contain a quorum of some possible configuration."""
+        if not self.undecided:
+            return self.is_quorum(sids)
+        present = self.voters.intersection(sids)
+        return len(present) > len(self.voters - self.undecided - present)
 
     def tolerated_failures(self) -> int:
         """Returns how many voters may fail, no matter which, while the rest still form a quorum.

@@ -281,7 +281,7 @@ class RunOp(msgspec.Struct, dict=True):
 
     @property
     def voters(self) -> list[str]:
-        """The hosts of the participants, in the order of their sids."""
+        """The hosts of the participants at the start, in the order of their sids."""
         return sorted((h for h, s in self.ensemble.items() if s.role == "participant"), key=self.sid)
 
     @property
@@ -423,6 +423,13 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     def is_established(self) -> bool:
         """Whether it leads, and a quorum has acknowledged its epoch."""
         return self.established is True and self.role == "LEADING"
+
+    @property
+    def has_joined(self) -> bool:
+        """Whether it leads, follows or observes, in phase `broadcast` or an unknown one."""
+        if self.role == "LOOKING" or self.phase not in (None, "broadcast"):
+            return False
+        return self.role != "LEADING" or self.established is not False
 
     @property
     def may_be_established(self) -> bool:

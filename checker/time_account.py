@@ -9,8 +9,8 @@ The model (docs/judging.md, "The account of time").  Each instant, by the `time`
 `unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
 
 A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes who is
-healthy, or a server that we stopped rejoins.  It goes on after a brief leadership, whose time does not count
-(`checker.promises.convergence`).  Nothing else ends it:
+healthy, a server that we stopped rejoins, or a change of members is decided.  It goes on after a brief leadership,
+whose time does not count (`checker.promises.convergence`).  Nothing else ends it:
 
     state      led | waiting | excused | waiting | unobserved | faulted | waiting | led
     stretch        |<---------------------------------------->|         |<------->|
@@ -79,6 +79,8 @@ class WaitingStretch:
         """The code of the reason that `in_doubt` gives."""
         self.is_gray = False
         """Whether something gray was beside the majority, so that it concerns `gray-failures`."""
+        self.has_changes = False
+        """Whether it was undecided who votes."""
 
     def reason_if_unexplained(self, cluster: ClusterState, bound_ns: int, subject: str) -> Reason | None:
         """Decides whether the stretch counts as within the bound (docs/judging.md, "Explaining long stretches").
@@ -121,6 +123,8 @@ class WaitingStretch:
             return self.code, self.in_doubt, hosts
         if starved:
             return "starved", f"{', '.join(starved)} ran short of CPU time then", starved
+        if self.has_changes:
+            return "in-doubt", "a change of members was undecided then", hosts
         if self.pending:
             return "in-doubt", "the hosts were slow to verify a fault", hosts
         return "clock-error", "the hosts' clocks are too uncertain to tell", hosts
@@ -172,7 +176,7 @@ class TimeAccount:
         self._conditions = NO_MAJORITY
         """The conditions that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
-        self._booting, self._unseen = 0, cluster.servers  # sets of hosts
+        self._booting, self._unseen = 0, cluster.servers & ~cluster.voter_set.spares  # sets of hosts
         self._boot_since: dict[str, int] = {}
         self._boot_ns: dict[str, int] = {}
 
@@ -183,8 +187,8 @@ class TimeAccount:
         if not changed and cluster.leaders_revision == self._leaders_revision:
             return
         self._revision, self._leaders_revision = cluster.revision, cluster.leaders_revision
-        is_verified_start = op.type == "ok" and op.value.step == "start" and op.value.has_evidence
-        if is_verified_start and not cluster.fault_state.is_small(op.value.fault):
+        is_start = op.type == "ok" and op.process == "nemesis" and op.value.step == "start"
+        if is_start and op.value.has_evidence and not cluster.fault_state.is_small(op.value.fault):
             self._end_interrupted()
         self.converged = bool(cluster.followers) and cluster.converged()
         self.has_leader = has_leader = self.converged or (bool(cluster.followers) and cluster.has_leader())
@@ -231,7 +235,7 @@ class TimeAccount:
         cluster, fault_state, voter_set = self.cluster, self.cluster.fault_state, self.cluster.voter_set
         booting, conditions = cluster.health.booting, cluster.health.verified
         stopped = type(op.value) is Stopped
-        if stopped and fault_state.phase == "end" and not voter_set.quorum(voter_set.voters & ~fault_state.stopped):
+        if stopped and fault_state.phase == "end" and not voter_set.may_be_quorum(self._running_voters()):
             self.close(now)
         elif self._opened_at is None and (cluster.with_state | booting) & voter_set.voters:
             self._opened_at, self._is_open, self.leaderless_since = now, True, now
@@ -240,10 +244,17 @@ class TimeAccount:
         if booting != self._booting or self._unseen or self._boot_ns or (booting and fault_state.verified):
             self._time_boots(now)
         if conditions != self._conditions and (
-            op.type == "ok" or cluster.joined is op or (stopped and not fault_state.unanswered)
+            (op.type == "ok" and op.process == "nemesis")
+            or cluster.joined is op
+            or cluster.members.decided_by is op
+            or (stopped and not fault_state.unanswered)
         ):
             self._conditions = conditions
             self._end_stretch(now)
+
+    def _running_voters(self) -> int:
+        cluster = self.cluster
+        return cluster.voter_set.voters & ~(cluster.fault_state.stopped | cluster.members.idle(cluster.fault_state))
 
     def _enter(self, state: str | None, now: int) -> None:
         cluster = self.cluster
@@ -265,7 +276,8 @@ class TimeAccount:
             stretch = self.stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
-            stretch.is_gray = stretch.is_gray or health.gray_majority is not None
+            stretch.is_gray = stretch.is_gray or health.gray_majority is not None or health.conditions.lingering != 0
+            stretch.has_changes = stretch.has_changes or cluster.voter_set.undecided != 0
             if health.crashed:
                 stretch.crashed = sorted({*stretch.crashed, *cluster.effects.hosts_in(cluster.health.crashed)})
             if state == UNOBSERVED:
@@ -350,6 +362,7 @@ class TimeAccount:
                 self._stop_boot_clock(host, now)
         self._unseen &= ~(cluster.with_state | cluster.health.booting | cluster.health.maybe_restarted)
         booting = cluster.health.booting & cluster.servers & ~(cluster.recovering & ~fault_state.data.repaired)
+        booting &= ~cluster.voter_set.roles.outsiders
         if booting and fault_state.verified:
             booting &= ~effects.unhealthy(fault_state.verified)
         for host in effects.hosts_in(booting ^ self._booting):

@@ -278,10 +278,13 @@ def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
 
 def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[Reason]:
     """Notes in `dispatcher.facts` what the history lacks, and returns the reasons for unknown that follow from it."""
-    facts, late = dispatcher.facts, dispatcher.order.late
+    facts, late, cluster = dispatcher.facts, dispatcher.order.late, dispatcher.cluster
+    assert cluster is not None
+    idle = run.effects.hosts_in(cluster.members.idle(cluster.fault_state))
     facts.gaps, reasons = inconclusive.missing_events(
-        run, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
+        run, idle, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
     )
+    reasons += cluster.members.reasons()
     facts.impaired = inconclusive.impaired_hosts(run, facts.end)
     return [*([] if run.faults_known else [inconclusive.FAULTS_UNKNOWN]), *reasons, *facts.impaired.values()]
 
@@ -289,8 +292,10 @@ def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[
 def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op]) -> FaultDamage | None:
     """Makes the further passes that this history needs.  Returns None if no fault changed a server's data."""
     assert dispatcher.cluster is not None
+    assert dispatcher.clients is not None
+    dispatcher.clients.excuse_outsiders()
     damage = FaultDamage(dispatcher, ops, dispatcher.facts.gaps) if dispatcher.cluster.data_faults() else None
-    if dispatcher.clients is not None and dispatcher.clients.lost():
+    if dispatcher.clients.lost():
         dispatcher.clients.find_proofs(ops)
     if run.complete_reports is False:
         _cross_check(dispatcher, ops)
@@ -305,8 +310,8 @@ def _finish_group(
     dispatcher: Dispatcher, run: RunOp, group: str | None, damage: FaultDamage | None
 ) -> dict[str, Result]:
     """Returns one group's results by promise, less the violations that are in doubt."""
-    finished, voters = dispatcher.finish(group), dispatcher.by_group[group].cluster.voters
-    results = {}
+    finished, cluster = dispatcher.finish(group), dispatcher.by_group[group].cluster
+    results, voters = {}, cluster.members.all_voters
     for name, promise in catalog.promises_of(run.election).items():
         if promise.needs_faults and not run.faults_known:
             results[name] = Result(name, True, judged=False)
@@ -314,12 +319,13 @@ def _finish_group(
             continue
         results[name] = result = finished[name]
         result.judged = result.judged and name not in run.unjudged
-        name_outages.name_causes(result, dispatcher.by_group[group].cluster)
+        name_outages.name_causes(result, cluster)
         if promise.rests_on_timing:
             fast_runs.withhold(result, run)
         if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases
             continue
         inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
+        inconclusive.withdraw_for_members(result, promise.counts_quorums, cluster)
         inconclusive.withdraw_after_lost_sync(result, dispatcher.facts)
         if result.judged:
             gray_faults.apply_limits(result, run)

@@ -39,7 +39,7 @@ class FaultDamage:
             run, ops, _cited_ops(dispatcher), lambda value: value in stale or clients.lost_values[value] != UNTRIED
         )
         self._judges = {
-            name: GroupJudge(record, group, set(gaps).isdisjoint(group.run.voters))
+            name: GroupJudge(record, group, dispatcher.by_group[name].cluster, gaps)
             for name, group in record.groups.items()
             if name is not None or run.groups is None or dispatcher.written_group is None
         }

@@ -24,6 +24,7 @@ from itertools import combinations
 from typing import Any
 
 from onethrone.checker import catalog
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.forgetting.record import Forgetting, ForgettingRecord, GroupRecord, Role
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.leases.spans import Span
@@ -61,16 +62,20 @@ class GroupJudge:
     Args:
         record: The run's data faults.
         group: The group's roles.
-        complete: False if events of a voter are missing, so that an election may have gone unseen.
+        cluster: The group's state after the last op.
+        gaps: The hosts whose events may be incomplete.  If one is a voter, an election may have gone unseen.
     """
 
-    def __init__(self, record: ForgettingRecord, group: GroupRecord, complete: bool) -> None:
+    def __init__(
+        self, record: ForgettingRecord, group: GroupRecord, cluster: ClusterState, gaps: Collection[str]
+    ) -> None:
         self._record, self._group, self._run = record, group, group.run
-        self._quorums = group.run.quorums()
+        self._quorums, self._voters = cluster.quorums, set(cluster.members.all_voters)
+        self._has_changes = cluster.members.last_step is not None
         self._leaders = group.leaders
-        self._forgettings = [f for f in record.forgettings if f.host in group.run.voters]
+        self._forgettings = [f for f in record.forgettings if f.host in self._voters]
         lag_ns = REPORT_LAG_NS if group.run.complete_reports is False else 0
-        self._complete = complete
+        self._complete = complete = self._voters.isdisjoint(gaps)
         self._highest = {f: group.highest_epoch(f.cut + lag_ns) if complete else FOREVER for f in self._forgettings}
         """The highest epoch that each server may have forgotten."""
         self._synced = {f: self._first_sync(f) for f in record.forgettings}
@@ -79,7 +84,7 @@ class GroupJudge:
         """The changes after which the server's own final read lacked an earlier write."""
         self.breaches = [*self._unsafe_elections(), *self._outdated_leaders(), *self._corrupt_leaders()]
         for breach in self.breaches:
-            breach.settled = self._calm_end(self._run.voters, breach.since)
+            breach.settled = self._calm_end(cluster.voters, breach.since)
 
     # ---- recovery ----
 
@@ -122,10 +127,12 @@ class GroupJudge:
         self, forgettings: Iterable[Forgetting], one: Collection[str], other: Collection[str]
     ) -> bool:
         """Whether two quorums can share no servers but the forgetful ones, if they contain `one` and `other`."""
-        forgetful, voters = {f.host for f in forgettings}, set(self._run.voters)
+        forgetful, voters = {f.host for f in forgettings}, self._voters
         first, second = (voters.intersection(side) | forgetful for side in (one, other))
         if not forgetful or first & second != forgetful:
             return False
+        if self._has_changes:  # the two may be of different configurations
+            return True
         free = sorted(voters - first - second)
         splits: Iterable[Collection[str]] = (free[:size] for size in range(len(free) + 1))
         if self._quorums.groups:

@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse, waits
 from onethrone.checker.fault_sizes import TRIPS
-from onethrone.checker.gray_faults import GrayFault, apply_limits, describe, with_gray
+from onethrone.checker.gray_faults import Gray, apply_limits, describe, with_gray
 from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.majority import NO_MAJORITY, Conditions, GroupHealth
@@ -88,7 +88,7 @@ class ServingWindow:
         self.until = FOREVER
         self.failed_steps: list[Excuse] = []
         self.situations: list[Situation] = []
-        self.gray: dict[str, GrayFault] = {}
+        self.gray: dict[str, Gray] = {}
         """The faults that have left something gray beside the majority, by name."""
 
     def situation_at(self, time: int) -> Situation:
@@ -206,7 +206,7 @@ class Availability:
         is_new = not situations or situations[-1].servers != servers or situations[-1].faults is not faults
         if is_new and len(situations) <= CHANGES_MAX:
             situations.append(Situation(cluster.now, servers if len(situations) < CHANGES_MAX else 0, faults))
-        if cluster.health.gray_majority is not None:
+        if cluster.health.gray_majority is not None or cluster.health.conditions.lingering:
             window.gray |= cluster.gray_faults()
         if self._recovery is not None:
             self._recovery.window = window
@@ -249,14 +249,14 @@ class Availability:
                 servers &= ~hosts
                 if hosts & leaders:  # others may send their clients there; an old history only suggests the cut
                     return None if self._must_try else NO_MAJORITY, 0
-        return health.conditions, servers
+        return health.conditions, servers & cluster.voter_set.settled
 
     def _next_window(self, op: Op, conditions: Conditions | None) -> ServingWindow:
         """Returns the window after an op that changed the conditions, or that follows a pending step which did."""
         cluster, window = self.cluster, self.window
         if window.until == FOREVER:
             window.until = max(window.since, op.time)
-            self._events = cluster.events if op.type == "invoke" else -1
+            self._events = cluster.events if op.type == "invoke" and op.process == "nemesis" else -1
         if self._events == cluster.events and len(window.failed_steps) < SPANS_MAX:
             if conditions == window.conditions:
                 window.failed_steps.append(Excuse(window.until, cluster.now, False))

@@ -26,7 +26,9 @@ it.  So stretches are judged two minutes (`SETTLED_NS`) later.
 
 A small fault changes nothing but the bound, which grows by what it can add (`checker.fault_sizes`).  It also grows
 after a name was wrong (`checker.wrong_names`).  Beside a gray member or link there is no such M.  Those windows are
-judged here too, but belong to `gray-failures`.
+judged here too, but belong to `gray-failures`.  So do those in which a removed server lingers beside M.
+
+While a change of members is undecided, a member of M that may be no voter can lead, and need not follow.
 
 The bound is the run's `bounds.convergence_s`.  In a history that does not state it (version 0.1) it is
 
@@ -64,7 +66,7 @@ from onethrone.checker.name_outages import NameOutages
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import CLUSTER_CHANGES, Bound, Promise, Violations, ViolationType, by_number
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, seconds, withdrawn
-from onethrone.checker.schema import SORTED_TYPES, RunOp
+from onethrone.checker.schema import SORTED_TYPES, Reconfigure, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, OUTAGE_LABELS, SPANS_MAX, TimeAccount, overlaps
 from onethrone.checker.wording import Phrases, PromiseSummary
 
@@ -122,6 +124,7 @@ class Window:
     def __init__(self, cluster: ClusterState, majority: frozenset[str], start: int, op_index: int) -> None:
         self.majority = majority
         self.conditions = cluster.health.conditions
+        self.voter_set = cluster.voter_set
         self.is_gray = cluster.majority is None
         self.gray = cluster.gray_faults()
         """The faults that have left something gray beside the majority so far, by name."""
@@ -144,13 +147,23 @@ class Window:
         self.events = -1
         """`ClusterState.events` when an `invoke` closed it; it goes on if that step fails."""
 
+    @property
+    def exempt(self) -> list[str]:
+        """The members that need not follow, because they may be no voters."""
+        undecided = self.conditions.undecided
+        return self.voter_set.effects.hosts_in(undecided) if undecided else []
+
+    def suffice(self, hosts: list[str]) -> bool:
+        """Whether it is enough that these hosts are a leader and its followers."""
+        return self.voter_set.are_quorum(hosts) if self.is_gray else self.majority <= {*hosts, *self.exempt}
+
 
 class LeaderlessPeriod(SuspectedViolation):
     """A part of a window, longer than the bound, in which the majority cannot have converged."""
 
     def __init__(self, window: Window, until: int) -> None:
         super().__init__(window.majority, window.leaderless_since, until, [*window.failed_steps, *window.brief])
-        self.brief = window.brief
+        self.brief, self._suffice = window.brief, window.suffice
         self.is_gray, self.gray = window.is_gray, list(window.gray.values())
         self.first_op = window.leaderless_op
         self.ops: list[int] = []
@@ -191,7 +204,7 @@ class LeaderlessPeriod(SuspectedViolation):
 
     def namings(self, cluster: ClusterState) -> list[Naming]:
         """Returns the reports of members that name a leader whom enough others may follow."""
-        return find_namings(self, self.intervals, self.boots, self.partners, cluster)
+        return find_namings(self, self.intervals, self.boots, self.partners, self._suffice, cluster.run)
 
     def _intervals(self, host: str, since: int, until: int) -> list[RoleInterval]:
         return [interval for interval in self.intervals[host] if interval.since <= until and interval.until >= since]
@@ -245,7 +258,7 @@ class Convergence:
         self.stayed_leaderless = (self.stayed_leaderless or begins_recovery) and not self.account.has_leader
         if op.f != "state":
             self._note_intervention(op)
-        if self.recovered_phases and (op.value.step == "start" if op.type == "invoke" else op.f == "repaired"):
+        if self.recovered_phases and _disturbs(op):
             self.recovered_phases.discard(str(cluster.fault_state.phase))
         if op.time - (op.time_error or 0) < cluster.now:
             self._shorten_closed_windows(op)
@@ -309,9 +322,8 @@ class Convergence:
                 cluster.snapshot_due = since + self.bound_ns
         fault_state = cluster.fault_state
         if self._converged and fault_state.phase in RECOVERY_PHASES and not (fault_state.unanswered or window.is_gray):
-            whole = (
-                len(window.majority) + cluster.absent.bit_count() == len(cluster.voters) and not fault_state.possible
-            )
+            whole = len(window.majority) + cluster.absent.bit_count() == len(cluster.voters)
+            whole = whole and not fault_state.possible and not cluster.members.membership.has_undecided
             if whole and fault_state.phase == "everyone":
                 self._starved = cluster.health.members & fault_state.starvation.all_phase
                 whole = not self._starved
@@ -321,7 +333,7 @@ class Convergence:
     def _shorten_closed_windows(self, op: Op) -> None:
         """Handles an op that may have happened before those that are sorted ahead of it."""
         cluster, host = self.cluster, str(op.process)
-        if op.f in ("stored", "recovered") or host not in cluster.voters:  # no other clock has a part in it
+        if op.f in ("stored", "recovered", "members") or host not in cluster.voters:  # no other clock has a part in it
             return
         if cluster.now - op.earliest > SETTLED_NS:
             self.imprecise_op = op.index
@@ -351,7 +363,7 @@ class Convergence:
             self._leaders_revision = -1
 
     def _tally(self, window: Window) -> Tally:
-        return self.gray if window.is_gray else self.apart
+        return self.gray if window.is_gray or window.conditions.lingering else self.apart
 
     def _reopened(self, op: Op, start: int) -> Window | None:
         """The last window, if only steps of the nemesis that failed have interrupted it."""
@@ -412,9 +424,9 @@ class Convergence:
                     window.leaderless_op = end_op
 
     def _leaderships(self, window: Window, until: int) -> list[Overlap]:
-        intervals, voter_set = self.cluster.intervals, self.cluster.voter_set
+        intervals, voter_set = self.cluster.intervals, window.voter_set
         if not window.is_gray:
-            return intervals.may_have_converged(window.majority, window.leaderless_since, until)
+            return intervals.may_have_converged(window.majority, window.leaderless_since, until, window.exempt)
         partners = voter_set.partners(window.conditions)
         return intervals.may_have_been_led(partners, voter_set.are_quorum, window.leaderless_since, until)
 
@@ -447,14 +459,15 @@ class Convergence:
         members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._snapshot(window)
         suspect.ending = ending if until == now else ENDED
+        voters = sorted(cluster.effects.hosts_in(window.voter_set.voters), key=cluster.run.sid)
         suspect.description = (
-            servers.describe(cluster.voters) if window.is_gray else _describe_members(servers, members)
+            servers.describe(voters) if window.is_gray else _describe_members(servers, members, window.exempt)
         )
         suspect.leaders = sum(host in members for host in servers.leading)
         suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
-            suspect.partners = cluster.voter_set.partners(window.conditions) if window.is_gray else None
+            suspect.partners = window.voter_set.partners(window.conditions) if window.is_gray else None
             suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in suspect.partners or members}
             suspect.boots = self.account.boots
         tally.suspects.append(suspect)
@@ -483,7 +496,7 @@ class Convergence:
                     brief = sum(wait.since <= led.since < wait.until for led in suspect.brief)
                     fell = f"{plural(brief, 'leader')} fell within {seconds(cluster.run.detection_ns)} s; "
                     beside = f"beside {describe(faults)}, " if tally is self.gray else ""
-                    leader = "lasting leader" if brief else "leader" if beside else "common leader"
+                    leader = "lasting leader" if brief else "leader" if suspect.is_gray else "common leader"
                     message = (
                         f"{beside}{', '.join(members)} had no {leader} "
                         f"for {seconds(wait.until - wait.since)} s "
@@ -577,15 +590,23 @@ class Convergence:
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
 
 
+def _disturbs(op: Op) -> bool:
+    """Whether a recovery has to be shown again after this op."""
+    if op.type != "invoke":
+        return op.f == "repaired"
+    return type(op.value) is Reconfigure or op.value.step == "start"
+
+
 def _list_hosts(hosts: frozenset[str]) -> str:
     return ", ".join(sorted(hosts))
 
 
-def _describe_members(servers: ServerStates, members: list[str]) -> str:
+def _describe_members(servers: ServerStates, members: list[str], exempt: list[str]) -> str:
     """Describes the members when the bound expired."""
     leaders = [host for host in servers.leading if host in members]
     if len(leaders) == 1:
-        non_followers = [host for host in members if host != leaders[0] and not servers.follows(host, leaders[0])]
+        others = [host for host in members if host != leaders[0] and host not in exempt]
+        non_followers = [host for host in others if not servers.follows(host, leaders[0])]
         states = servers.describe(non_followers)
         return f"{servers.describe(leaders)}, but {', '.join(non_followers)} did not follow it ({states})"
     head = "none of them leads" if not leaders else f"{len(leaders)} of them lead"

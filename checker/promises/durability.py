@@ -547,6 +547,19 @@ class ClientRecord:
         if len(self.phantoms) < LISTED_MAX:
             self.phantoms.append((op, count, sample))
 
+    def excuse_outsiders(self) -> None:
+        """Forgets what the final reads of servers lack that may have been no members.  Call it after the last op."""
+        was_outsider = self.cluster.members.was_outsider
+        reads = [read for read in self.incomplete_reads if not was_outsider(str(read.op.server), read.op.time)]
+        if len(reads) < len(self.incomplete_reads):
+            self.incomplete_reads, self.lost_values = reads, self._lacked_by(reads)
+
+    def _lacked_by(self, reads: list[IncompleteRead]) -> ValueTable:
+        lost = ValueTable()
+        for value in (value for read in reads for value in read.values()):
+            lost.page(value)[value & _IN_PAGE] = self.lost_values[value]
+        return lost
+
     def lost(self) -> set[int]:
         """Returns the lost values that need `find_proofs`.  If there are none, no second pass is needed."""
         return {value for read in self.incomplete_reads for value in read.sample[:PROVEN_MAX]}
@@ -571,7 +584,9 @@ class ClientRecord:
             yield Reason("no-writes", f"no write was acknowledged{error}")
 
     def _final_read_reasons(self) -> Iterator[Reason]:
-        unread = [host for host in self.cluster.voters if host not in self.final_reads and host not in self.absent]
+        cluster = self.cluster
+        exempt = {*self.final_reads, *self.absent, *cluster.effects.hosts_in(cluster.voter_set.undecided)}
+        unread = [host for host in cluster.voters if host not in exempt]
         failed = [self.failed_final_reads[host] for host in unread if host in self.failed_final_reads]
         if len(self.final_reads) == 1 and self.cluster.run.leader_reads:
             refused = [op.server for op in failed if op.type == "fail"]
@@ -584,11 +599,7 @@ class ClientRecord:
             yield Reason("no-final-read", f"no final read of {', '.join(unread)}{cause}", tuple(unread))
 
     def _add_losses(self, reads: list[IncompleteRead]) -> None:
-        lost = self.lost_values
-        if any(read.causes for read in self.incomplete_reads):
-            lost = ValueTable()
-            for value in (value for read in reads for value in read.values()):
-                lost.page(value)[value & _IN_PAGE] = self.lost_values[value]
+        lost = self._lacked_by(reads) if any(read.causes for read in self.incomplete_reads) else self.lost_values
         lost_in_all, only_read_in_all = lost.count(*COMMITTED), lost.count(ABORTED, READ)
         reads_differ = all(read.missing < lost_in_all for read in reads)
         for read in reads:

@@ -12,6 +12,8 @@ reports (`state` and `started`), over all its restarts:
 A server's disk and its reports are one record: at a start, an epoch of the last `stored` counts as reported if it is
 the greater one.
 
+A server that joins with empty data is a new one, whatever ran on its host before.
+
 After a decrease the lower epoch counts, so that one loss is one violation.  A report without an epoch says
 nothing about it.  Only reports of one server are compared, in that server's own order, so no clock error matters.
 Memory: four numbers a server.
@@ -57,7 +59,10 @@ class Epochs:
             if type(value) is Stored:
                 self.on_disk[op.process] = op
                 return
-            if op.process in self.on_disk:
+            if op.index in self.cluster.members.new_servers:
+                self.last.pop(op.process, None)
+                self.on_disk.pop(op.process, None)
+            elif op.process in self.on_disk:
                 self._load_from_disk(self.on_disk.pop(op.process))
         accepted: int | None = value.accepted_epoch
         current: int | None = value.current_epoch

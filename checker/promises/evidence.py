@@ -9,7 +9,8 @@ synchronization.  While a server leads, its reports carry `evidence`:
 `newleader_acks`  sids that acknowledged NEWLEADER                        due from one that is established in broadcast
 ================  ======================================================  ============================================
 
-`checker.quorums` decides what a quorum is, not the server: only voters count, and each once.
+`checker.quorums` decides what a quorum is, not the server: only voters count, and each once.  While members
+change, a quorum of any configuration that is possible at the report will do.
 
 *   A leadership (`checker.promises.leadership`) may show its evidence in any of its reports, and in pieces: the sids of
     each kind count together.  So it is judged when the leadership is over.
@@ -40,6 +41,7 @@ from onethrone.checker.history import Op, Process
 from onethrone.checker.intervals import FOREVER
 from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
 from onethrone.checker.promises.leadership import Leaderships, ReportedLeadership
+from onethrone.checker.quorums import Quorum
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
 from onethrone.checker.schema import CastVote, Started, State, Stopped
 
@@ -55,8 +57,9 @@ NON_VOTERS_MAX = 100
 class PartialEvidence:
     """The sids that a leadership has shown of one kind of evidence, while they are not yet a quorum."""
 
-    def __init__(self, op: Op, faults: list[dict[str, Any]]) -> None:
+    def __init__(self, op: Op, faults: list[dict[str, Any]], quorums: Quorum) -> None:
         self.sids: set[int] = set()
+        self.quorums = quorums
         self.first = op.index
         self.last, self.time, self.faults = op.index, op.time, faults
 
@@ -122,13 +125,14 @@ class Evidence:
         if kind in leadership.proven:
             return
         quorums, partial = self.cluster.quorums, leadership.partial.get(kind)
-        if quorums.is_quorum(sids if partial is None else partial.sids.union(sids)):
+        if quorums.may_be_quorum(sids if partial is None else partial.sids.union(sids)):
             leadership.proven.add(kind)
             return
         if partial is None:
-            partial = leadership.partial[kind] = PartialEvidence(op, self.cluster.active_faults())
+            partial = leadership.partial[kind] = PartialEvidence(op, self.cluster.active_faults(), quorums)
         if new := set(sids) - partial.sids:
             partial.last, partial.time, partial.faults = op.index, op.time, self.cluster.active_faults()
+            partial.quorums = quorums
             room = NON_VOTERS_MAX - len(partial.sids - quorums.voters)
             partial.sids.update(new & quorums.voters, sorted(new - quorums.voters)[:room])
 
@@ -161,7 +165,7 @@ class Evidence:
             self.violations.add_report(NO_EVIDENCE, message, op, [], self.cluster, epoch=op.value.epoch)
 
     def _too_few(self, host: Process, epoch_number: int | None, label: str, partial: PartialEvidence) -> None:
-        quorums = self.cluster.quorums
+        quorums = partial.quorums
         voters = sorted(quorums.voters & partial.sids)
         others = sorted(partial.sids - quorums.voters)
         ignored = f" (ignoring {others}, which are not voters)" if others else ""
@@ -240,6 +244,7 @@ PROMISE = Promise(
     violation_types=(NO_QUORUM, NO_EVIDENCE),
     needs=("internals",),
     rests_on="absence",
+    counts_quorums=True,
     is_broken_unclaimed=lambda _: False,  # a system that does not claim it shows no evidence
     stat_labels={"leaderships": "leaders checked"},
 )

@@ -187,6 +187,7 @@ class Promise:
         claimed_with: The promise whose bound it shares.  A system makes both or neither.
         needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
         rests_on: What proves its violations.
+        counts_quorums: For a promise of safety, whether a violation rests on who the voters are at its time.
         rests_on_timing: For a promise of safety, whether a correct system may break it if its timeouts are too short.
             A fast run then convicts nobody of it (`checker.fast_runs`).  Liveness always rests on timing.
         bound: Its time bound, if systems state one.
@@ -209,6 +210,7 @@ class Promise:
     claimed_with: str = ""
     needs_faults: bool = True
     rests_on: Proof = "presence"
+    counts_quorums: bool = False
     rests_on_timing: bool = False
     bound: Bound | None = None
     is_broken_unclaimed: Callable[[Result], bool] = lambda _: True

@@ -90,7 +90,7 @@ class LeaderHistory:
         ahead = {sid: pair for sid, ack in acks.items() if (pair := _pair(ack)) is not None and pair > own}
         if not ahead or not self.cluster.quorums.is_quorum(acks):  # too few acks are for `evidence`
             return
-        if self.cluster.quorums.is_quorum(acks.keys() - ahead.keys() | {self.cluster.run.sid(host)}):
+        if self.cluster.quorums.may_be_quorum(acks.keys() - ahead.keys() | {self.cluster.run.sid(host)}):
             return
         better = {self.cluster.run.host(sid): ahead[sid] for sid in sorted(ahead)}
         names = ", ".join(f"{name} ({epoch}, 0x{zxid:x})" for name, (epoch, zxid) in better.items())
@@ -146,5 +146,6 @@ PROMISE = Promise(
     violation_types=(LEADER_BEHIND,),
     needs=("internals",),
     rests_on="adjacency",
+    counts_quorums=True,
     stat_labels={"leaders_judged": "leaders checked"},
 )

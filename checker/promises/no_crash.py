@@ -7,7 +7,8 @@ The rules.  The first that applies to a `stopped` decides:
     run is stopping its servers.
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
     So is an exit of rule 5, after a service has exited by itself.
-4.  It is explained if the server has not rejoined since a fault of rule 1.
+4.  It is explained if the server has not rejoined since a fault of rule 1.  A server that may be no member is free
+    to exit in any way, unless that is only because of a removal that fails.
 5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
 
     n1 killed ---- restarted ---- follows n2 ------------------>
@@ -29,12 +30,14 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER
+from onethrone.checker.member_record import CONTRADICTED
+from onethrone.checker.membership import NONE
 from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import plural
 from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
 from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import FaultOp, Phase, State, Stopped
+from onethrone.checker.schema import FaultOp, Phase, Reconfigure, State, Stopped
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 EXITS_MAX: Final = 1000
@@ -48,6 +51,8 @@ class Exit(NamedTuple):
     faults: list[dict[str, Any]]
     doubt: str
     """The code of the reason why it is not surely a crash; empty if there is none."""
+    removals: tuple[str, ...] = ()
+    """The changes that explain it, unless they all fail."""
 
     @property
     def message(self) -> str:
@@ -64,13 +69,12 @@ _CONCLUSIONS: Final = {
     "crashed": "and no fault explains that, but how it ended is not known",
     "in-doubt": "perhaps because of a fault whose effects are not known",
     "service-exited": "perhaps because a service exited",
+    CONTRADICTED: "perhaps because it was no member",
 }
 
 
 def _has_rejoined(state: State | None) -> bool:
-    if state is None or state.role == "LOOKING" or state.phase not in (None, "broadcast"):
-        return False
-    return state.role != "LEADING" or state.established is not False
+    return state is not None and state.has_joined
 
 
 class ExitRecord:
@@ -89,7 +93,7 @@ class ExitRecord:
         """By host, the time in ns until which a past fault explains an exit, unless the server rejoins first."""
         self.unexplained: list[Exit] = []
         self.counts: Counter[str] = Counter()
-        """The exits `by_design`, and those that are `explained` only because the server had not rejoined."""
+        """The exits `by_design`, those `explained` because the server had not rejoined, and those of `non_members`."""
         self._misnamed: list[Op] = []
         self._groups = groups
         self._candidates = frozenset(cluster.run.candidates)
@@ -121,6 +125,13 @@ class ExitRecord:
             self._end_at = min(self._end_at, op.time)
         elif type(op.value) is Stopped and op.process not in self._candidates:
             self._feed_stop(op, str(op.process), op.value)
+        elif type(op.value) is Reconfigure and op.type == "invoke" and op.value.action == "remove":
+            self.unexplained = [  # a clock error can sort an exit ahead of its removal
+                one._replace(removals=(*one.removals, op.value.change))
+                if one.op.process == op.value.host and one.op.latest >= op.time
+                else one
+                for one in self.unexplained
+            ]
 
     def feed_state(self, op: Op, state: State) -> None:
         """Processes a `state` of a host that is in `rejoining`."""
@@ -156,7 +167,7 @@ class ExitRecord:
         self._hit, self._bad_disks = hit, self._bad_disks & disks if op.type == "invoke" else disks
 
     def _feed_stop(self, op: Op, host: str, stopped: Stopped) -> None:
-        fault_state = self.cluster.fault_state
+        fault_state, membership = self.cluster.fault_state, self.cluster.members.membership
         self._marks_shutdown |= bool(stopped.asked) and fault_state.phase == "end"
         first = self._last_stops.get(host)
         if first is not None and (None in (first.value.pid, stopped.pid) or first.value.pid == stopped.pid):
@@ -172,8 +183,11 @@ class ExitRecord:
             self.counts["by_design"] += 1
         elif not stopped.is_sigkill and self._is_rejoining(op, host):
             self.counts["explained"] += 1
+        elif membership.roles[host] == NONE:
+            self.counts["non_members"] += 1
         elif len(self.unexplained) < EXITS_MAX:
-            self.unexplained.append(Exit(op, fault_state.active_faults(), self._doubt(stopped)))
+            removals = [one.change for one in membership.undecided if one.host == host and one.action == "remove"]
+            self.unexplained.append(Exit(op, fault_state.active_faults(), self._doubt(stopped), tuple(removals)))
         if fault_state.names.is_watching and len(self.unexplained) == unexplained:
             self._note_own_name(op, stopped)
 
@@ -221,9 +235,18 @@ class ExitRecord:
         if self.cluster.fault_state.phase is None and not is_complete:  # the servers never came up; the run says why
             return []
         exits = [one for one in self.unexplained if not self._may_be_shutdown(one, is_complete, facts)]
-        return [one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits]
+        return [
+            one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits if not self.was_removed(one)
+        ]
+
+    def was_removed(self, one: Exit) -> bool:
+        """Whether a removal explains the exit, after the last op."""
+        return not self.cluster.members.failed.issuperset(one.removals)
 
     def _later_doubt(self, one: Exit, facts: RunFacts) -> str:
+        contradiction = self.cluster.members.contradiction
+        if contradiction is not None and one.op.time >= contradiction[0]:
+            return CONTRADICTED
         if self.cluster.lines_missing:
             return "in-doubt"
         return "service-exited" if services.failure(facts.service_exits, one.op.time) else ""
@@ -257,7 +280,8 @@ def _judge(record: ExitRecord, facts: RunFacts) -> Result:
         if not one.doubt:
             numbers = {"signal" if one.op.value.how == "signal" else "status": one.op.value.code}
             violations.add(CRASH, one.message, [one.op.index], [_host(one)], one.faults, one.op.time, **numbers)
-    stats = {"crashes": violations.count, **record.counts}
+    removed = Counter("non_members" for one in record.unexplained if record.was_removed(one))
+    stats = {"crashes": violations.count, **(record.counts + removed)}
     result = violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
     result.name_outages = record.name_outages()
     return result
@@ -291,6 +315,10 @@ PROMISE = Promise(
     check=FromRecord(ExitRecord, _judge),
     violation_types=(CRASH,),
     presumed=True,
-    stat_labels={"by_design": "exits by design", "explained": "exits before rejoining"},
+    stat_labels={
+        "by_design": "exits by design",
+        "explained": "exits before rejoining",
+        "non_members": "exits of servers that were no members",
+    },
     remark=_remark,
 )

@@ -10,6 +10,8 @@ to be late.  It restarts when the leader resumes, since the leader first has to 
 cross-checks work as they do for `convergence`.  The promise is tested by a loss that lasts until the leader steps down,
 or until the bound.  A leader whose state is only `assumed` is not accused, but it is in doubt for as long.
 
+A server that may be no member is never accused: a removed one does not have to step down.
+
 The bound is the run's `bounds.stepping_down_s`.  In a history that does not state it (version 0.1) it is
 
     (max(init_limit, sync_limit) + 2) * tick + 1 s
@@ -118,7 +120,7 @@ class SteppingDown:
         """Begins and ends the losses."""
         cluster = self.cluster
         shutting_down = cluster.fault_state.phase == "end" and cluster.health.crashed != 0  # that tests nothing
-        alone = [host for host in cluster.leading if not (shutting_down or cluster.may_have_quorum(host))]
+        alone = [host for host in cluster.leading if not shutting_down and self._is_alone(host)]
         quorumless = [host for host in alone if cluster.healthy(host)]
         for host in list(self.open_losses):
             if host not in quorumless or cluster.may_precede_a_stop(op, self.open_losses[host].since):
@@ -137,7 +139,11 @@ class SteppingDown:
         """The leaders without a quorum that have stopped showing their state."""
         cluster = self.cluster
         unsure = [host for host in cluster.followers if host not in cluster.leading and cluster.any_assumed([host])]
-        return [host for host in unsure if not cluster.may_have_quorum(host)]
+        return [host for host in unsure if self._is_alone(host)]
+
+    def _is_alone(self, host: str) -> bool:
+        cluster = self.cluster
+        return not (cluster.may_have_quorum(host) or cluster.voter_set.roles.outsiders & cluster.effects.down[host])
 
     def _end(self, loss: QuorumLoss, op: Op) -> None:
         cluster, host = self.cluster, loss.host

@@ -52,7 +52,7 @@ class StoredState:
         """Processes the next op; see `Checker.feed`."""
         value = op.value
         last = self.last_reports.get(op.process)
-        if last is None:
+        if last is None or op.index in self.cluster.members.new_servers:
             last = self.last_reports[op.process] = _LastReports()
         kind = type(value)
         if kind is Stored:

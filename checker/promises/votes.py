@@ -67,11 +67,15 @@ class Votes:
         self.on_disk: dict[Process, Op] = {}
         """By server, the last `stored` with a vote."""
         self.votes_cast = 0
+        self._has_votes = False
 
     def feed(self, op: Op) -> None:
         """Processes the next op; see `Checker.feed`."""
         value, host = op.value, op.process
         if type(value) is Started:
+            if op.index in self.cluster.members.new_servers:
+                self.reported.pop(host, None)
+                self.on_disk.pop(host, None)
             reported, on_disk = self.reported.get(host), self.on_disk.get(host)
             later = on_disk if reported is None or (on_disk is not None and _is_later(on_disk, reported)) else reported
             if later is not None:
@@ -82,7 +86,7 @@ class Votes:
             return
         same, other = (self.on_disk, self.reported) if type(value) is Stored else (self.reported, self.on_disk)
         last, last_of_other = same.get(host), other.get(host)
-        same[host] = op
+        same[host], self._has_votes = op, True
         if last is None or vote != last.value.granted:
             self.votes_cast += vote.to != "nobody"
         if last is not None and not may_succeed(last.value.granted, vote):
@@ -104,7 +108,7 @@ class Votes:
 
     def finish(self) -> Result:
         """Returns the result, after the last op."""
-        if not (self.reported or self.on_disk):
+        if not self._has_votes:
             return not_reported(PROMISE.name, "no server reported a vote")
         return self.violations.result({"votes": self.votes_cast})
 

@@ -215,7 +215,7 @@ def test_a_history_from_before_these_rules_is_at_worst_unknown(tmp_path: Path) -
 def test_the_search_for_majorities_ends_in_a_large_ensemble() -> None:
     run = RunOp({f"n{n}": ServerEntry(n) for n in range(61)}, EnsembleSettings(), known_limits=[])
     pairs = run.effects.parse([{"drops": {f"n{n}": [f"n{n + 1}"] for n in range(0, 60, 2)}}])
-    assert VoterSet(run).gray(pairs, 0, run.effects.downs).connected.bit_count() > 30
+    assert VoterSet(run).gray(pairs, pairs, 0, run.effects.downs).connected.bit_count() > 30
 
 
 # ---- known limits ----
