@@ -6,9 +6,9 @@
 
 A host is joining, being promoted or leaving while that change is undecided.  It may then vote or not.
 
-    >>> roster = Roster(Membership({"n1": VOTER, "n2": VOTER, "n3": NONE}))
+    >>> roster = Roster(Membership({"n1": VOTER, "n2": VOTER, "n3": "none"}))
     >>> _ = roster.on_change(Op(7, 100, "controller", "invoke", "reconfigure"), Reconfigure("f1.1", "add-voter", "n3"))
-    >>> roster.status_at("n3", 99), roster.status_at("n3", 100), roster.voters_at(100)
+    >>> roster.status_at("n3", 99).status, roster.status_at("n3", 100).status, roster.voters_at(100)
     ('spare', 'joining', ['n1', 'n2', 'n3'])
 
 All times are nanoseconds of the run.
@@ -17,14 +17,14 @@ All times are nanoseconds of the run.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from onethrone.checker.history import Op, OpType
-from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
-from onethrone.checker.schema import ChangeAction, Members, Reconfigure
+from onethrone.checker.membership import VOTER, Membership
+from onethrone.checker.schema import ChangeAction, Reconfigure
 
 MemberStatus = Literal["spare", "learner", "voter", "removed", "joining", "being promoted", "leaving"]
 
@@ -56,21 +56,20 @@ class RecordedChange(msgspec.Struct):
     op: int
     requested: int
     outcome: OpType = "invoke"
-    answered: int | None = None
     error: str = ""
     decided: int | None = None
     """When it was decided, refused, or replaced by a later change of its host; None while it is undecided."""
     voters: tuple[str, ...] | None = None
     """The voters after it; None unless it is known to have happened."""
-    listed_by: set[str] = set()
-    """The servers whose last list shows it."""
 
     @property
     def noun(self) -> str:
         return describe_change(self.step.action, self.step.host)
 
-    def is_undecided_at(self, time: int) -> bool:
-        return self.requested <= time and (self.decided is None or time < self.decided)
+    @property
+    def has_happened(self) -> bool:
+        """Whether the system accepted it, or it was decided."""
+        return self.outcome == "ok" or self.voters is not None
 
 
 class StatusChange(NamedTuple):
@@ -81,114 +80,108 @@ class StatusChange(NamedTuple):
     status: MemberStatus
     change: RecordedChange | None = None
 
+    @property
+    def is_undecided(self) -> bool:
+        return self.status in UNDECIDED.values()
 
-class _Configurations(NamedTuple):
+
+class _Voters(NamedTuple):
+    """The hosts that may vote from `time` on, and those that surely do."""
+
     time: int
-    voter_sets: list[frozenset[str]]
+    possible: list[str]
+    sure: list[str]
 
 
 class Roster:
     """The members of a run so far.  Feed it in the order of time.  An op about an unknown host changes nothing."""
 
     def __init__(self, membership: Membership) -> None:
-        self._membership = membership
-        self._joined = {host for host, role in membership.roles.items() if role != NONE}
-        self._configurations = [_Configurations(0, membership.voter_sets())]
-        self.all_voters = self.voters_at(0)
-        """The hosts that may have voted at some time."""
+        self.membership = membership
+        """As it is now."""
         self.changes: dict[str, RecordedChange] = {}
         """By id, in the order of their requests."""
-        self.statuses = {host: [StatusChange(host, 0, self._status(host))] for host in membership.roles}
+        self._undecided: dict[str, list[RecordedChange]] = {host: [] for host in membership.roles}
+        self._last_decided: dict[str, RecordedChange] = {}
+        self._voters = [self._voters_from(0)]
+        self.all_voters = self.voters_at(0)
+        """The hosts that may have voted at some time."""
+        self.statuses = {host: [self._status(host, 0)] for host in membership.roles}
 
-    def status_at(self, host: str, time: int) -> MemberStatus | None:
+    def status_at(self, host: str, time: int) -> StatusChange | None:
         """None for a host that is not in the run."""
-        entry = self._entry_at(host, time)
-        return entry and entry.status
+        entries = self.statuses.get(host, [])
+        return entries[max(0, bisect_right(entries, time, key=lambda entry: entry.time) - 1)] if entries else None
 
     def spans(self, host: str, until: int) -> Iterator[tuple[int, int, StatusChange]]:
         """Since and until when a host had each of its statuses.  The last one lasts `until` then."""
         entries = self.statuses.get(host, [])
         return zip([entry.time for entry in entries], [*(e.time for e in entries[1:]), until], entries, strict=False)
 
-    def voter_sets_at(self, time: int) -> list[frozenset[str]]:
-        """The voters of each configuration that was possible then."""
-        count = bisect_right(self._configurations, time, key=lambda entry: entry.time)
-        return self._configurations[max(0, count - 1)].voter_sets
-
     def voters_at(self, time: int) -> list[str]:
         """The hosts that may have voted then, in the order of their sids."""
-        return self._in_order(self.voter_sets_at(time))
+        return self._voters_at(time).possible
 
-    def undecided_at(self, time: int) -> list[RecordedChange]:
-        """The changes that were under way then, the latest first."""
-        return [change for change in reversed(self.changes.values()) if change.is_undecided_at(time)]
+    def is_quorum(self, hosts: set[str], time: int) -> bool:
+        """Whether these hosts were a majority of every configuration that was possible then."""
+        _, possible, sure = self._voters_at(time)
+        return len(hosts.intersection(sure)) > len(set(possible) - hosts)
+
+    def undecided_at(self, time: int) -> RecordedChange | None:
+        """The latest of the changes that were undecided then."""
+        entries = (self.status_at(host, time) for host in self.statuses)
+        changes = [entry.change for entry in entries if entry and entry.change and entry.is_undecided]
+        return max(changes, key=lambda change: change.requested, default=None)
 
     def removal_of(self, host: str, time: int) -> RecordedChange | None:
-        """The change by which a host had been removed then, or was being removed."""
-        entry = self._entry_at(host, time)
-        return entry.change if entry and entry.status in ("leaving", "removed") else None
-
-    def awaited(self, change: RecordedChange) -> list[str]:
-        """The voters of an undecided change's new configuration that have not listed it."""
-        roles = self._membership.roles | {change.step.host: ROLE_AFTER[change.step.action]}
-        return [host for host, role in roles.items() if role == VOTER and host not in change.listed_by]
+        """The change by which a host had been removed then, or was being removed, unless that was refused later."""
+        entry = self.status_at(host, time)
+        change = entry.change if entry and entry.status in ("leaving", "removed") else None
+        return change if change and change.outcome != "fail" else None
 
     def on_change(self, op: Op, step: Reconfigure) -> list[StatusChange]:
         """Takes an op `reconfigure`, and returns what it changed."""
-        if op.type == "invoke" and step.change not in self.changes and step.host in self.statuses:
-            self.changes[step.change] = RecordedChange(step, op.index, op.time)
-        elif op.type != "invoke" and (change := self.changes.get(step.change)):
-            change.outcome, change.answered, change.error = op.type, op.time, op.error or ""
-        else:
+        if step.host not in self.statuses or (op.type == "invoke" and step.change in self.changes):
             return []
-        self._membership.on_change(op.type, step)
-        return self._record(op.time)
-
-    def on_members(self, reporter: str, members: Members) -> None:
-        """Takes what a server lists."""
-        self._membership.on_members(reporter, members)
-        for step in self._membership.undecided:
-            listed_by = self.changes[step.change].listed_by
-            (listed_by.add if role_in(members, step.host) == ROLE_AFTER[step.action] else listed_by.discard)(reporter)
+        if step.change not in self.changes:  # a completion without an `invoke` counts as both
+            self.changes[step.change] = RecordedChange(step, op.index, op.time)
+            self._undecided[step.host].append(self.changes[step.change])
+            self.membership.on_change("invoke", step)
+        change = self.changes[step.change]
+        change.outcome, change.error = op.type, op.error or ""
+        self.membership.on_change(op.type, step)
+        return self._record(change.step.host, op.time)
 
     def decide(self, time: int, running: Collection[str]) -> list[StatusChange]:
         """Applies the changes that are decided while these hosts' servers run, and returns what that changed."""
-        decided = self._membership.decide(running)
-        for step in decided:
-            self.changes[step.change].voters = self._membership.members.voters
-            self._joined.add(step.host)
-        return self._record(time) if decided else []
+        steps = self.membership.decide(running)
+        for step in steps:
+            self._last_decided[step.host] = self.changes[step.change]
+            self.changes[step.change].voters = self.membership.members.voters
+        return [entry for step in steps for entry in self._record(step.host, time)]
 
-    @property
-    def is_undecided(self) -> bool:
-        """Whether any change is undecided now."""
-        return bool(self._membership.undecided)
+    def _voters_at(self, time: int) -> _Voters:
+        return self._voters[max(0, bisect_right(self._voters, time, key=lambda entry: entry.time) - 1)]
 
-    def _in_order(self, host_sets: Sequence[Collection[str]]) -> list[str]:
-        return [host for host in self._membership.roles if any(host in hosts for hosts in host_sets)]
+    def _voters_from(self, time: int) -> _Voters:
+        roles = {host: self.membership.possible_roles(host) for host in self.membership.roles}
+        return _Voters(time, [h for h in roles if VOTER in roles[h]], [h for h in roles if roles[h] == {VOTER}])
 
-    def _entry_at(self, host: str, time: int) -> StatusChange | None:
-        entries = self.statuses.get(host, [])
-        return entries[max(0, bisect_right(entries, time, key=lambda entry: entry.time) - 1)] if entries else None
+    def _status(self, host: str, time: int) -> StatusChange:
+        if changes := self._undecided[host]:
+            return StatusChange(host, time, UNDECIDED[changes[-1].step.action], changes[-1])
+        role, change = self.membership.roles[host], self._last_decided.get(host)
+        return StatusChange(host, time, role if role != "none" else "removed" if change else "spare", change)
 
-    def _status(self, host: str) -> MemberStatus:
-        if steps := [step for step in self._membership.undecided if step.host == host]:
-            return UNDECIDED[steps[-1].action]
-        role = self._membership.roles[host]
-        if role == NONE:
-            return "removed" if host in self._joined else "spare"
-        return "learner" if role == LEARNER else "voter"
-
-    def _record(self, time: int) -> list[StatusChange]:
-        time, undecided = max(time, self._configurations[-1].time), {step.change for step in self._membership.undecided}
-        self._configurations.append(_Configurations(time, self._membership.voter_sets()))
-        self.all_voters = self._in_order([self.all_voters, *self.voter_sets_at(time)])
-        for name, change in self.changes.items():
-            if change.decided is None and name not in undecided:
-                change.decided = time
-        latest = {change.step.host: change for change in self.changes.values() if change.outcome != "fail"}
-        entries = [StatusChange(host, time, self._status(host), latest.get(host)) for host in self.statuses]
-        entries = [entry for entry in entries if entry.status != self.statuses[entry.host][-1].status]
-        for entry in entries:
-            self.statuses[entry.host].append(entry)
-        return entries
+    def _record(self, host: str, time: int) -> list[StatusChange]:
+        time = max(time, self._voters[-1].time)
+        self._voters.append(self._voters_from(time))
+        self.all_voters = [one for one in self.statuses if one in self.all_voters or one in self._voters[-1].possible]
+        for change in self._undecided[host]:
+            change.decided = None if self.membership.is_undecided(change.step) else time
+        self._undecided[host] = [change for change in self._undecided[host] if change.decided is None]
+        entry, last = self._status(host, time), self.statuses[host][-1]
+        if entry.status == last.status and entry.change is last.change:
+            return []
+        self.statuses[host].append(entry)
+        return [entry]

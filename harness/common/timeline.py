@@ -325,8 +325,7 @@ class Timeline:
         """
         voters = set(hosts).intersection(self.voters)
         if self.roster.changes:
-            voter_sets = self.roster.voter_sets_at(self.now if time is None else time)
-            return all(2 * len(voters & voter_set) > len(voter_set) for voter_set in voter_sets)
+            return self.roster.is_quorum(voters, self.now if time is None else time)
         if self.run is None or self.group is not None:
             return 2 * len(voters) > len(self.voters)
         return self.run.quorums().is_quorum({self.run.sid(host) for host in voters})
@@ -396,7 +395,7 @@ class Timeline:
                 events = self._feed_server(op.process, op, fields)
         except msgspec.ValidationError:
             return []
-        if self.roster.is_undecided:
+        if self.roster.membership.has_undecided:
             running = [host for host, state in self.leaders.latest.items() if state.role != "down"]
             events += self.roster.decide(op.time, running)
         return events
@@ -441,7 +440,7 @@ class Timeline:
         if op.f == "recovered" and host in self.candidates:
             self.lease_leaderships.resume(host, op.time)
         if op.f == "members":
-            self.roster.on_members(host, typed(fields, Members))
+            self.roster.membership.on_members(host, typed(fields, Members))
         transition = transition_of(op)
         return self._enter(transition) if transition else []
 

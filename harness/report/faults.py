@@ -51,6 +51,8 @@ def cut_off(fault: InjectedFault) -> str:
 
 def fault_name(fault: InjectedFault) -> str:
     """The kind of fault and its targets: `kill of n1`, `clock jump on n2`, `packet loss at n1 and n2`."""
+    if fault.kind in KINDS and KINDS[fault.kind].changes_members and fault.targets:
+        return f"{fault_noun(fault)} of {' by '.join(fault.targets)}"
     effect = KINDS[fault.kind].effect if fault.kind in KINDS else ""
     preposition = {"degraded": "at", "clock": "on", "disk": "on", "names": "on"}.get(effect, "of")
     preposition = "on" if fault.parameters.get("corrupts") else preposition
@@ -61,7 +63,8 @@ def fault_noun(fault: InjectedFault) -> str:
     """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
     if change := fault.parameters.get("change"):
         return f"{fault.kind.replace('-', ' ')} {change}"
-    return kind_noun(fault.kind) + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
+    noun = kind_noun(fault.kind).removesuffix(" of a member")
+    return noun + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
 
 
 def summarize_fault(fault: InjectedFault) -> str:

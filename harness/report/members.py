@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
-from onethrone.harness.common.roster import UNDECIDED, RecordedChange, Roster
+from onethrone.harness.common.roster import RecordedChange, Roster
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.formatting import US, duration, sentence, truncate, visible
@@ -45,7 +45,7 @@ def member_table(timeline: Timeline) -> MemberTable | None:
     first, last = (join_names(roster.voters_at(time)) for time in (changes[0].requested - 1, timeline.now))
     done = sum(change.voters is not None for change in changes)
     lead = f"{done} of {plural(len(changes), 'change')} took effect. The voters were {first} at the start"
-    lead += ", and are undecided at the end." if roster.is_undecided else f", and {last} at the end."
+    lead += ", and are undecided at the end." if roster.membership.has_undecided else f", and {last} at the end."
     return MemberTable(visible(lead), [_row(change, roster) for change in shown])
 
 
@@ -65,9 +65,11 @@ def _row(change: RecordedChange, roster: Roster) -> MemberRow:
 def describe_outcome(change: RecordedChange, roster: Roster) -> str:
     """Such as "Decided after 210 ms", or "Undecided: n2 and n3 have not listed it"."""
     if change.decided is None:
-        awaited = roster.awaited(change)
+        awaited = roster.membership.not_listing(change.step)
         verb = "has" if len(awaited) == 1 else "have"
-        return f"Undecided: {join_names(awaited)} {verb} not listed it" if awaited else "Undecided"
+        return (
+            f"Undecided: {join_names(awaited)} {verb} not listed it" if awaited else "Undecided: it was never confirmed"
+        )
     outcome = "Decided" if change.voters is not None else "Refused" if change.outcome == "fail" else "Superseded"
     return f"{outcome} after {duration(change.decided - change.requested)}"
 
@@ -85,8 +87,7 @@ def roster_data(timeline: Timeline, hosts: Iterable[str]) -> dict[str, Any]:
         "roster": [
             [
                 {"a": since // US, "b": until // US, "status": entry.status}
-                | {"isUndecided": entry.status in UNDECIDED.values()}
-                | {"why": visible(change_name(entry.change)) if entry.change else ""}
+                | {"isUndecided": entry.is_undecided, "why": visible(change_name(entry.change)) if entry.change else ""}
                 for since, until, entry in timeline.roster.spans(host, timeline.now)
             ]
             for host in hosts

@@ -240,7 +240,13 @@ class Group:
     @cached_property
     def _regressions(self) -> list[Regression]:
         regressions = (regression for states in self.states.values() for regression in _regressions(states))
-        return sorted(regressions, key=lambda regression: regression.after.time)
+        return sorted(filter(self._is_of_one_server, regressions), key=lambda regression: regression.after.time)
+
+    def _is_of_one_server(self, regression: Regression) -> bool:
+        """A server that has joined with empty data is a new one, and has forgotten nothing."""
+        before, after = regression.before, regression.after
+        joins = (change for change in self.timeline.roster.changes.values() if change.step.empty)
+        return not any(join.step.host == after.host and before.time <= join.requested <= after.time for join in joins)
 
     def regressions(self, since: int, until: int) -> list[Regression]:
         """The regressions of all servers that showed from `since` to `until`, in the order of time."""

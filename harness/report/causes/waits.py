@@ -12,12 +12,14 @@ from onethrone.checker import gray_faults
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
+from onethrone.harness.common.roster import RecordedChange
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import (
     QUOTE_MAX,
     Diagnosis,
     StoryLine,
+    change_line,
     departure_line,
     elected_line,
     fault_clause,
@@ -194,6 +196,8 @@ def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     faults, since, until = group.timeline.faults, violation.since, violation.until
     if since is None or until is None:
         return None
+    if removal := group.timeline.roster.changes.get(violation.faults[0].get("change", "") if violation.faults else ""):
+        return _beside_removed(group, violation, proof, removal)
     gray = [faults[one["fault"]] for one in violation.faults if "class" in one and one["fault"] in faults]
     starts = [StoryLine(fault.took_effect, fault_clause(fault), fault.op, None, fault.id) for fault in gray]
     wait, leader = _Wait(group, violation, since), group.words.leader
@@ -208,6 +212,26 @@ def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     cause = gray_faults.describe(violation.faults, briefly=True)
     why = f"a majority was healthy and connected, but {cause} kept it from having a {leader}"
     return Diagnosis(why, lines, (since, until), False, wait.stuck)
+
+
+def _beside_removed(group: Group, violation: Violation, proof: list[Op], removal: RecordedChange) -> Diagnosis | None:
+    """The same, beside a removed server that runs.  The story blames that server only if it campaigned."""
+    since, until, host, words = violation.since or 0, violation.until or 0, removal.step.host, group.words
+    states = group.between(host, max(removal.requested, since - 2 * group.run.detection_ns), violation.time)
+    campaigns = [state for state in states if state.candidate_epoch is not None]
+    if (cause := no_leader(group, violation, proof)) is None:
+        return None
+    lines = [*cause.lines[:1], change_line(removal, since), *cause.lines[1:]]
+    if not campaigns:
+        return cause._replace(why=f"{cause.why}, while {host} ran although it had been removed", lines=lines)
+    first, epoch = campaigns[0], f"{words.epoch} {campaigns[-1].candidate_epoch}"
+    lines[2:] = [
+        StoryLine(first.time, f"{host} is no member, but campaigns up to {epoch}", first.op, host),
+        *(departure_line(group, server, violation.time) for server in cause.servers[:1]),
+        _ending(group, violation, until, _op_near(proof, until)),
+    ]
+    why = f"{host} had been removed, but went on campaigning, and kept a healthy majority from having a {words.leader}"
+    return Diagnosis(why, lines, (since, until), servers=[host, *cause.servers])
 
 
 def _bound(violation: Violation) -> str:

@@ -133,7 +133,7 @@ class LossFinder:
             noticed: The first report in which a server gave up on it.
         """
         loss = self._explain(leadership, time, end, noticed)
-        return loss._replace(change=loss.change or next(iter(self._timeline.roster.undecided_at(time)), None))
+        return loss._replace(change=loss.change or self._timeline.roster.undecided_at(time))
 
     def _explain(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Loss:
         decided = min(end, noticed.time) if noticed else end
@@ -149,7 +149,7 @@ class LossFinder:
                     return cause._replace(report=noticed) if cause.cause == "paused" and noticed else cause
         if removal := self._removal(leadership, decided):
             fault = self._timeline.faults.get(removal.step.fault)
-            return loss._replace(cause="removed", fault=fault, change=removal, inferred=removal.voters is None)
+            return loss._replace(cause="removed", fault=fault, change=removal, inferred=not removal.has_happened)
         if ended_by and not ended_by.is_report and ended_by.time - decided < self._timeout_ns:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
             if not takers and ended_by.time < self._timeline.shutdown:
@@ -167,7 +167,7 @@ class LossFinder:
         for at in (time, time + self._timeout_ns):
             removal = self._timeline.roster.removal_of(leadership.host, at)
             fault = self._timeline.faults.get(removal.step.fault) if removal else None
-            if removal and removal.outcome != "fail" and (fault.since if fault else removal.requested) <= time:
+            if removal and (fault.since if fault else removal.requested) <= time:
                 return removal
         return None
 
@@ -244,7 +244,7 @@ class LossFinder:
         returned = last is not None and (last.fault.stop_requested or last.until + 1) <= loss.time
         loss = loss._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
         removal = self._timeline.roster.removal_of(challenge.host, loss.time)
-        if removal and removal.voters is not None:
+        if removal and removal.has_happened:
             fault = self._timeline.faults.get(removal.step.fault)
             return loss._replace(cause="disrupted", fault=fault, change=removal, inferred=not stated)
         return loss._replace(inferred=not stated, returned=returned)

@@ -50,7 +50,7 @@ def test_ops_that_the_checker_would_refuse_change_nothing() -> None:
 
 
 def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not_crashed(tmp_path: Path) -> None:
-    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the members (removal of a member f4)."]
+    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the members (removal f4)."]
     markdown = run_markdown(tmp_path, check(tmp_path))
     assert "3 of 4 changes took effect. The voters were n1, n2 and n3 at the start, and n2, n3 and n4 at" in markdown
     assert '| The addition of n5 | Refused after 200 ms. The answer was "unhealthy cluster". |  |' in markdown
@@ -90,6 +90,19 @@ def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> 
     assert ("The addition of n4 begins, and stays undecided.", "f2") in [
         (line.text, line.fault) for line in story.lines
     ]
+
+
+def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:
+    story = Changing()
+    story.says("n3", "FOLLOWING", 2, leader=1, epoch=2, accepted_epoch=2)
+    story.change("f1", "remove", "n3", at=3)
+    story.lists("n1 n2", "n1 n2", at=3.1)
+    story.stopped("n3", at=3.5)
+    story.change("f2", "add-voter", "n3", at=4)
+    story.started("n3", at=4.1)
+    story.says("n3", "LOOKING", 4.2, accepted_epoch=0)
+    story.says("n3", "LEADING", 5, epoch=2, established=True)
+    assert "although no server reported that it had forgotten" in view_of(story, tmp_path)["opening"].why
 
 
 def test_an_unknown_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
