@@ -98,6 +98,8 @@ class ConvergenceWatch:
         """The time of the last op of the nemesis, or of a change of members."""
         self._started_ns: int | None = None
         """When the last fault began, unless a stop has followed."""
+        self._procedures: set[str] = set()
+        """The faults that change the members."""
         self._write_ns: int | None = None
         """The time of the last acknowledged write; None in a run without clients."""
         self._malformed = False
@@ -121,6 +123,8 @@ class ConvergenceWatch:
                 self._step_ns = max(self._step_ns, op.time)
                 if op.type == "invoke":
                     self._started_ns = op.time if op.process != "nemesis" or op.value["step"] == "start" else None
+            if op.f == "reconfigure" and isinstance(op.value, dict):
+                self._procedures.add(op.value.get("fault", ""))
             if op.f != "stored":  # no promise about time reads it
                 self._held_back.append(_copy(op))
 
@@ -221,7 +225,9 @@ class ConvergenceWatch:
         convergence = [checker for checker in checkers if isinstance(checker, Convergence)]
         stepping_down = [checker for checker in checkers if isinstance(checker, SteppingDown)]
         availability = [checker for checker in checkers if isinstance(checker, Availability)]
-        return [_Group(*three) for three in zip(convergence, stepping_down, availability, strict=True)]
+        return [
+            _Group(*three, self._procedures) for three in zip(convergence, stepping_down, availability, strict=True)
+        ]
 
     def _must_serve(self, group: _Group) -> bool:
         """Whether the group has a leader and a healthy majority, and has to acknowledge the writes of clients."""
@@ -265,7 +271,9 @@ class _Clock(NamedTuple):
 class _Group:
     """Reads the clocks of one group's promises.  A promise that the system does not claim has no clock."""
 
-    def __init__(self, convergence: Convergence, stepping_down: SteppingDown, availability: Availability) -> None:
+    def __init__(
+        self, convergence: Convergence, stepping_down: SteppingDown, availability: Availability, procedures: set[str]
+    ) -> None:
         self.cluster = cluster = convergence.cluster
         self.availability = availability
         self._convergence = convergence
@@ -278,13 +286,17 @@ class _Group:
         booting = (cluster.health.booting & cluster.servers | recovering) & ~cluster.fault_state.unhealthy
         booting &= ~cluster.voter_set.roles.outsiders
         self._booting = cluster.effects.hosts_in(booting if self._claims_convergence else 0)
-        self.is_undecided = cluster.members.membership.has_undecided
+        # A procedure may be waiting for the end of the very fault that is held, so it gets no more time than a change.
+        self._unanswered = cluster.fault_state.unanswered - procedures
+        self.is_undecided = cluster.members.membership.has_undecided or bool(
+            cluster.fault_state.unanswered & procedures
+        )
 
     def clock_runs(self, now_ns: int) -> bool:
         """Whether a host has yet to answer the nemesis, or the servers still have time to meet a bound."""
         boot_ns = PAST_BOUND * self.cluster.run.boot_ns
         return (
-            bool(self.cluster.fault_state.unanswered)
+            bool(self._unanswered)
             or any(self._booted_for_ns(host, now_ns) < boot_ns for host in self._booting)
             or not all(self._ran_out(clock, now_ns) for clock in self._clocks())
         )
