@@ -144,6 +144,7 @@ SEEDS ?= 1000000
 
 referee: compiled ## Compare the checkers with the referee on SEEDS random histories (2 hours)
 	$(BIN)/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
+	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories members --processes $$(nproc) --keep build/referee
 	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories leases --processes $$(nproc) --keep build/referee
 
 FAILING ?= 20

@@ -6,11 +6,13 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
+from tests.checker.random_changes import RandomChanges
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history
 from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, NOT_TESTED, UNKNOWN, VALID
@@ -22,8 +24,12 @@ from tests.checker.referee.trial import LEASE_PROMISES, PROMISES, LeaseTrial, Tr
 LABELS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
 Verdicts = dict[str, str]
 ROWS = (*PROMISES, *LEASE_PROMISES, "verdict")
-GENERATORS: dict[str, Callable[[int], RandomHistory]] = {"servers": random_history, "leases": random_lease_history}
-"""By who holds the election."""
+GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
+    "servers": random_history,
+    "members": partial(random_history, kind=RandomChanges),
+    "leases": random_lease_history,
+}
+"""By who holds the election: the same servers all along, members that change, or candidates for a lease."""
 
 
 def checked(path: Path) -> Verdicts:

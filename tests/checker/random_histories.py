@@ -67,12 +67,12 @@ def shrinks(history: RandomHistory) -> Iterator[RandomHistory]:
         yield replace(history, tail=b"")
 
 
-def random_history(seed: int) -> RandomHistory:
+def random_history(seed: int, kind: type[RandomOutages] = RandomOutages) -> RandomHistory:
     rng = random.Random(seed)
-    run = RandomOutages(rng)
+    run = kind(rng)
     run.play()
     ops = file_of(run)
-    if rng.random() < GROUPED:
+    if rng.random() < GROUPED and kind is RandomOutages:  # the members of groups never change
         ops = in_groups(ops, run.voters, rng)
     if rng.random() < MUTATED:
         for _ in range(rng.choice((1, 1, 2, 5))):
@@ -89,8 +89,8 @@ def random_history(seed: int) -> RandomHistory:
         ops = [with_another_exit(op, exits_rng) if op["f"] == "stopped" else op for op in ops]
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
-        # A file without the lines that name its hosts and groups is refused.
-        indexed = [op for op in indexed if op["f"] in ("run", "group") or rng.random() < 0.97]
+        # A file without the lines that name its hosts, groups and changes is refused.
+        indexed = [op for op in indexed if op["f"] in ("run", "group", "reconfigure") or rng.random() < 0.97]
     return RandomHistory(tuple(indexed), rng.choice((b"", b'{"index":')) if run.chance["cut"] else b"")
 
 
@@ -109,7 +109,7 @@ def file_of(run: RandomRun) -> list[Value]:
     ops = []
     received = dict(run.sent)
     for _, _, op in sorted(run.entries, key=lambda entry: entry[:2]):
-        if op["process"] in run.sent and op["f"] != "status" and run.goes_wrong("lost-event"):
+        if op["process"] in run.sent and op["f"] not in ("status", "members") and run.goes_wrong("lost-event"):
             received[op["process"]] -= 1
         else:
             ops.append(op)
@@ -235,8 +235,8 @@ def mutate(ops: list[Value], rng: random.Random) -> None:
     position = rng.randrange(1, len(ops))
     op = ops[position] = dict(ops[position])
     way = rng.choice(("time", "move", "again", "field", "epoch", "type", "order", "order"))
-    if op["f"] in ("end", "group") or (op["f"] == "create" and way in ("move", "again")):
-        return  # nothing comes after `end`, and each value is created once
+    if op["f"] in ("end", "group") or (op["f"] in ("create", "reconfigure") and way in ("move", "again")):
+        return  # nothing comes after `end`, and each value is created once, as is each change
     value: Value = {}
     if isinstance(op.get("value"), dict):
         value = op["value"] = dict(op["value"])

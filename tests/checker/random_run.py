@@ -317,7 +317,7 @@ class RandomRun(RandomReports):
 
     def inject(self, value: Value) -> None:
         effects = [] if value["step"] == "stop" else value["effects"] or []
-        self.cut_off = {host: set() for host in self.hosts}
+        self.cut_off = {host: set() for host in self.cut_off}
         active = [e for name, (_, v) in self.faults.items() if name != value["fault"] for e in v["effects"] or []]
         down: set[str] = set()
         for effect in [*active, *effects]:

@@ -119,6 +119,10 @@ class ClaimantServer:
         elif kind == "grant" and self.role == "LOOKING":
             self.count(peer, now)
 
+    def handle(self, message: dict[str, Any], address: tuple[str, int]) -> None:
+        if message.get("from") in self.peers:
+            self.receive(message, time.monotonic())
+
     def run(self) -> None:
         self.write(started=os.getpid())
         due = time.monotonic()
@@ -130,11 +134,11 @@ class ClaimantServer:
                 due = now + BEAT_S
             elif select.select([self.socket], [], [], due - now)[0]:
                 try:
-                    message = json.loads(self.socket.recv(1000))
+                    text, address = self.socket.recvfrom(1000)
+                    message = json.loads(text)
                 except (OSError, ValueError):
                     continue  # nobody listens at a peer, or the message was damaged on its way
-                if message.get("from") in self.peers:
-                    self.receive(message, time.monotonic())
+                self.handle(message, address)
 
 
 if __name__ == "__main__":

@@ -90,7 +90,7 @@ class Service:
         op = self.case.sorted[n]
         if op["process"] == "nemesis":
             return op["type"] in ("ok", "info") and op["value"]["step"] != "arm"
-        return restores(self.case, n) or op["f"] in ("stopped", "repaired")
+        return restores(self.case, n) or op["f"] in ("stopped", "repaired") or self.case.changes_roles(n)
 
     def find_windows(self) -> list[Window]:
         ops, snapshots = self.case.sorted, self.case.snapshots
@@ -150,7 +150,7 @@ class Service:
         for time in attempt.time:
             n = max((n for n in window.places if self.greatest[n] <= time), default=window.places[0])
             servers = self.leaders(n) if self.case.value.get("leader_reads") else window.members
-            if attempt.op.get("server") not in servers - self.cut_off[n]:
+            if attempt.op.get("server") not in servers & self.case.snapshots[n].roles.settled - self.cut_off[n]:
                 return False
         return True
 
@@ -208,8 +208,8 @@ class Service:
 
 def is_excused(case: Case, window: Span, expiry: float, time: Interval, bound: float) -> bool:
     """Whether it is beside something gray, and within a known limit or from before those."""
-    return window.gray is not None and (
-        not case.ensemble.has_sizes
+    return bool(window.gray or window.lingering) and (
+        not (case.ensemble.has_sizes or window.lingering)
         or is_known_limit(case, window, expiry, time[1], case.grown(bound, window.hosts, time))
     )
 
@@ -237,14 +237,16 @@ def availability(case: Case) -> str:
     unknown, untested = "failed" in recoveries, "untried" in recoveries
     for window, gap in gaps:
         expiries = service.expiries(window, gap, convicted)
-        gray = None if isinstance(window.conditions, str) or not window.conditions.is_gray else window.conditions
-        span = Span(window.members, window.places[0], window.over, *window.time, gray=gray)
+        conditions = None if isinstance(window.conditions, str) else window.conditions
+        span = Span(window.members, window.places[0], window.over, *window.time, conditions=conditions)
         for expiry, time in expiries:
             if not is_excused(case, span, expiry, time, service.bound):
                 ran_out.append(expiry)
             elif not case.ensemble.has_sizes or case.of_time([expiry], unknown=False, tested=True) != INVALID:
                 unknown = True
-        stretch = Stretch(window.members or frozenset(case.ensemble.voters), gap, window.failed, limited)
+        stretch = Stretch(
+            window.members or frozenset(case.snapshots[window.places[0]].roles.voters), gap, window.failed, limited
+        )
         if not expiries and not explains(case, stretch, service.bound):
             untested = True
             unknown |= any(

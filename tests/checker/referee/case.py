@@ -23,6 +23,7 @@ from tests.checker.referee.cluster import (
     periods,
     snapshots,
 )
+from tests.checker.referee.members import Members
 from tests.checker.referee.names import Names
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
@@ -59,6 +60,7 @@ class Case:
             }
             self.value = {**self.value, "ensemble": ensemble, "quorum": None}
         self.ensemble = Ensemble.of(self.value)
+        """With the roles at the start."""
         self.sorted = [
             op for op in ordered if op["f"] not in ("state", "stored") or fields_of(op).get("group") == group
         ]
@@ -69,7 +71,43 @@ class Case:
     @cached_property
     def snapshots(self) -> list[Snapshot]:
         """One after each sorted op."""
-        return snapshots(self.sorted, self.ensemble)
+        return snapshots(self.sorted, self.ensemble, Members.of(self.value))
+
+    @cached_property
+    def places(self) -> dict[int, int]:
+        return {op["index"]: n for n, op in enumerate(self.sorted)}
+
+    def ensemble_at(self, op: Value) -> Ensemble:
+        return self.snapshots[self.places[op["index"]]].ensemble
+
+    @property
+    def members(self) -> Members:
+        """At the end."""
+        return self.snapshots[-1].members
+
+    @cached_property
+    def ever_voters(self) -> set[str]:
+        return {host for host, role in self.members.ever if role == "voter"}
+
+    def changes_roles(self, n: int) -> bool:
+        return self.snapshots[n].roles != self.snapshots[n - 1].roles
+
+    def decides(self, n: int) -> bool:
+        return n > 0 and len({len(one.members.those("decided")) for one in self.snapshots[n - 1 : n + 1]}) > 1
+
+    def was_outsider(self, host: str, time: float) -> bool:
+        until = [snapshot for op, snapshot in zip(self.sorted, self.snapshots, strict=True) if op["time"] <= time]
+        return host in (until or self.snapshots[:1])[-1].roles.outsiders
+
+    def after_a_contradiction(self, time: float) -> bool:
+        return any(invoke["time"] <= time for invoke in self.members.contradicted)
+
+    def has_unknown_voters(self, time: float) -> bool:
+        """Whether a violation at this time that rests on the quorums of one instant is withdrawn."""
+        error = max(op.get("time_error", 0) for op in self.sorted)
+        voters = [(snapshot.roles.voters, snapshot.roles.sure) for snapshot in self.snapshots]
+        changes = [op["time"] for n, op in enumerate(self.sorted) if n and voters[n] != voters[n - 1]]
+        return self.after_a_contradiction(time) or any(abs(change - time) < error for change in changes)
 
     @cached_property
     def periods(self) -> list[Period]:
@@ -133,7 +171,8 @@ class Case:
         if self.end is None:
             return unreadable
         streams = self.end.get("streams") or {}
-        counts = {host: streams.get(host) or {} for host in self.ensemble.sids}
+        unused = {host for host in self.ensemble.spares if not self.reports[host] and not streams.get(host)}
+        counts = {host: streams.get(host) or {} for host in self.ensemble.sids.keys() - unused}
         return unreadable | {
             host
             for host, count in counts.items()
@@ -176,7 +215,8 @@ class Case:
         """Whether every voter's host was starved at some time, and no voter was ever healthy on a host that was not."""
         voters = set(self.ensemble.voters)
         return {period.host for period in self.periods} >= voters and not any(
-            snapshot.situation.healthy & voters - self.starved_after(n) for n, snapshot in enumerate(self.snapshots)
+            snapshot.situation.healthy & set(snapshot.roles.voters) - self.starved_after(n)
+            for n, snapshot in enumerate(self.snapshots)
         )
 
     @cached_property
@@ -221,7 +261,7 @@ class Case:
 
     # Data faults
 
-    def changes_membership(self, n: int) -> bool:
+    def changes_recovering(self, n: int) -> bool:
         """Whether the op at place n is a state with which a server rejoins after a data fault, or drops out."""
         return (
             self.sorted[n]["f"] == "state"
@@ -281,11 +321,17 @@ class Case:
             return INVALID if own else self.unless_damage(INVALID, [max(map(latest, proof)) for proof in standing])
         return UNKNOWN if unknown or proofs else VALID
 
+    def of_quorums(self, proofs: Sequence[Sequence[Value]], *, unknown: bool, own: bool = False) -> str:
+        """As `of_proofs`, where the violations rest on who voted at their time."""
+        sure = [proof for proof in proofs if not self.has_unknown_voters(proof[0]["time"])]
+        return self.of_proofs(sure, unknown=unknown or bool(proofs), own=own)
+
     def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
         """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
-        all_reported = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
+        all_reported = not (self.silent_hosts() | self.hindered) & self.ever_voters
         if all_reported and not all(
-            self.after_a_lost_sync(time) or self.after_a_service_exit(time) for time in ran_out
+            self.after_a_lost_sync(time) or self.after_a_service_exit(time) or self.after_a_contradiction(time)
+            for time in ran_out
         ):
             return INVALID
         return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED

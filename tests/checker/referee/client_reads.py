@@ -81,7 +81,9 @@ class Reads:
         else:
             missed = ages.keys() - returned(answer)
             phases = [fields_of(op)["phase"] for op in self.phases if op["index"] < invoke["index"]]
-            if phases[-1:] in (["everyone"], ["all"], ["end"]):
+            if phases[-1:] in (["everyone"], ["all"], ["end"]) and not self.case.was_outsider(
+                answer["server"], answer["time"]
+            ):
                 earlier = [op for op in before if op["index"] < invoke["index"]]
                 dirty = self.case.value.get("dirty_reads")
                 committed = commit_times([op for op in earlier if op["f"] == "create" or not dirty])

@@ -90,10 +90,10 @@ def durability(case: Case) -> str:
         committed |= returned & tried
         if f == "read-all" and final:
             read_at_the_end.add(op["server"])
-            showing += [op] if then - returned else []
+            showing += [op] if then - returned and not case.was_outsider(op["server"], op["time"]) else []
     may_refuse = len(read_at_the_end) == 1 and fields_of(case.ops[0]).get("leader_reads")
     refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
-    everybody = set(case.ensemble.voters) <= read_at_the_end | refusing | (
+    everybody = case.members.roles.sure <= read_at_the_end | refusing | (
         case.snapshots[-1].absent if case.ensemble.followers_report else set()
     )
     verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and everybody))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+
+from tests.checker.referee.members import Members, Roles, with_new_servers
 
 Value = dict[str, Any]
 Effects = frozenset[tuple[str, ...]]
@@ -76,8 +78,9 @@ def is_sorted(op: Value) -> bool:
     if op["process"] == "nemesis":
         return True
     if op["process"] == "controller":
-        return op["f"] in ("run", "phase", "end")
-    return op["f"] in (*REPORTS, "stored", "healed", "repaired", "starved", "recovered", "act", "lead", "want")
+        return op["f"] in ("run", "phase", "reconfigure", "end")
+    others = ("stored", "members", "healed", "repaired", "starved", "recovered", "act", "lead", "want")
+    return op["f"] in (*REPORTS, *others)
 
 
 def keys(ops: list[Value]) -> list[int]:
@@ -140,7 +143,7 @@ def without_unasked(op: Value, evidence: Value, steps: list[Value]) -> Value:
 
 def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
     """The sorted ops in the order in which they count, and the processes of those that were late."""
-    mine = [op for op in without_idle_links(ops) if is_sorted(op)]
+    mine = [op for op in with_new_servers(without_idle_links(ops)) if is_sorted(op)]
     waiting: list[tuple[int, int]] = []  # the key and the place of each op, the next one first
     passed: list[tuple[int, int]] = []
     late = set()
@@ -169,8 +172,11 @@ def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
 
 @dataclass(frozen=True)
 class Ensemble:
+    """The servers of a run, with their roles at one instant."""
+
     sids: dict[str, int]
-    voters: tuple[str, ...]
+    roles: Roles
+    spares: frozenset[str]
     groups: tuple[frozenset[int], ...]
     weights: dict[int, int]
     followers_report: bool
@@ -186,10 +192,9 @@ class Ensemble:
     @classmethod
     def of(cls, run: Value) -> Ensemble:
         sids = {host: server["sid"] for host, server in run["ensemble"].items()}
-        voters = [host for host, s in run["ensemble"].items() if s.get("role", "participant") == "participant"]
+        roles = Members.of(run).roles
         quorum = run.get("quorum") or {"kind": "majority"}
-        # A majority is a hierarchy of one group in which everybody weighs 1.
-        groups: Iterable[list[int]] = [[sids[voter] for voter in voters]]
+        groups: Iterable[list[int]] = ()
         weights: dict[int, int] = {}
         if quorum["kind"] == "hierarchical":
             groups = quorum["groups"].values()
@@ -197,10 +202,11 @@ class Ensemble:
         settings, detection_s = run.get("settings", {}), (run.get("bounds") or {}).get("detection_s")
         if detection_s is None:
             detection_s = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) / 1000 or 1
-        voting = {sids[voter] for voter in voters}
+        voting = {sids[voter] for voter in roles.voters}
         return cls(
             sids,
-            tuple(voters),
+            roles,
+            frozenset(host for host, about in run["ensemble"].items() if about.get("role") == "spare"),
             tuple(frozenset(group) & voting for group in groups),
             {sid: weights.get(sid, 1) for sid in voting},
             "convergence" not in (run.get("unjudged") or ()),
@@ -211,13 +217,20 @@ class Ensemble:
             run.get("known_limits") is not None,
         )
 
+    @property
+    def voters(self) -> tuple[str, ...]:
+        return self.roles.voters
+
     def is_quorum(self, sids: Iterable[int]) -> bool:
+        """Whether they are a possible quorum."""
         members = frozenset(sids)
         if members not in self.known:
             self.known[members] = self.hold_quorum(members)
         return self.known[members]
 
     def hold_quorum(self, members: frozenset[int]) -> bool:
+        if not self.groups:
+            return any(self.roles.majorities([host for host, sid in self.sids.items() if sid in members]))
         heavy = [group for group in self.groups if sum(self.weights[sid] for sid in group) > 0]
         won = [
             group
@@ -228,6 +241,12 @@ class Ensemble:
 
     def are_quorum(self, hosts: Iterable[str]) -> bool:
         return self.is_quorum(self.sids[host] for host in hosts)
+
+    def are_sure_quorum(self, hosts: Collection[str]) -> bool:
+        return self.are_quorum(hosts) if len(self.roles.sure) == len(self.voters) else all(self.roles.majorities(hosts))
+
+    def can_elect(self, hosts: Iterable[str]) -> bool:
+        return self.are_sure_quorum(frozenset(hosts) - self.roles.joining)
 
 
 def without(host: str, effects: Effects) -> Effects:
@@ -312,9 +331,22 @@ class Conditions:
 
     members: frozenset[str]
     is_gray: bool
+    sure: frozenset[str]
+    """The members that are sure voters."""
+    lingering: frozenset[str]
     healthy: frozenset[str] = frozenset()
     offline: frozenset[str] = frozenset()
     links: Effects = NOTHING
+    voters: tuple[tuple[str, ...], frozenset[str]] | None = None
+    """All of them, and the sure ones."""
+
+    @property
+    def is_for_gray_failures(self) -> bool:
+        return self.is_gray or bool(self.lingering)
+
+
+def does_not_run(ensemble: Ensemble, runs: Runs, host: str) -> bool:
+    return runs[host] is False or (runs[host] is None and host in ensemble.spares)
 
 
 @dataclass
@@ -339,7 +371,8 @@ class Situation:
         return self.runs[host] is True and host not in self.known | self.maybe_restarted
 
     def is_stopped(self, host: str) -> bool:
-        return (self.runs[host] is False and host not in self.maybe_restarted) or ("paused", host) in self.sure
+        is_down = does_not_run(self.ensemble, self.runs, host) and host not in self.maybe_restarted
+        return is_down or ("paused", host) in self.sure
 
     def is_offline(self, host: str) -> bool:
         return self.is_stopped(host) or self.boots(host)
@@ -354,13 +387,13 @@ class Situation:
     def majority(self) -> frozenset[str] | None:
         """The majority that must have a leader."""
         healthy = [voter for voter in self.ensemble.voters if voter in self.healthy]
-        if not self.ensemble.are_quorum(healthy):
+        if not self.ensemble.can_elect(healthy):
             return None
         for size in range(len(healthy), 0, -1):
             for members in combinations(healthy, size):
-                if self.ensemble.are_quorum(members) and self.is_apart(members):
+                if self.ensemble.can_elect(members) and self.is_apart(members):
                     others = frozenset(members) - self.recovering
-                    return others if self.ensemble.are_quorum(others) else None
+                    return others if self.ensemble.can_elect(others) else None
         return None
 
     def is_apart(self, members: tuple[str, ...]) -> bool:
@@ -374,26 +407,41 @@ class Situation:
     @cached_property
     def conditions(self) -> Conditions | None:
         """Who is healthy; None without a healthy, fully connected majority."""
+        sure = self.ensemble.roles.sure
         if self.majority is not None:
-            return Conditions(self.majority, False)
+            return Conditions(self.majority, False, self.majority & sure, self.lingering(self.majority))
         voters = self.ensemble.voters
         healthy = [voter for voter in voters if voter in self.healthy - self.recovering]
-        connected = {
+        connected = frozenset(
             member
             for size in range(1, len(healthy) + 1)
             for members in combinations(healthy, size)
-            if self.ensemble.are_quorum(members) and all(self.link_is_intact(a, b) for a in members for b in members)
+            if self.ensemble.can_elect(members) and all(self.link_is_intact(a, b) for a in members for b in members)
             for member in members
-        }
+        )
+        if not connected:
+            return None
         among = {"drops": set(voters), "degraded": set(healthy)}
         links = frozenset(effect for effect in self.possible if among.get(effect[0], set()) >= set(effect[1:]) != set())
         offline = frozenset(filter(self.is_offline, voters))
-        return Conditions(frozenset(connected), True, frozenset(healthy), offline, links) if connected else None
+        lingering = self.lingering(connected)
+        return Conditions(
+            connected, True, connected & sure, lingering, frozenset(healthy), offline, links, (voters, sure)
+        )
+
+    def lingering(self, members: frozenset[str]) -> frozenset[str]:
+        return frozenset(
+            host
+            for host in self.ensemble.roles.removed
+            if not self.is_offline(host)
+            if not all(self.is_cut_from(host, other) and self.is_cut_from(other, host) for other in members - {host})
+        )
 
     @cached_property
     def without_quorum(self) -> frozenset[str]:
         """The servers that would lead without a quorum: too few voters may talk with them."""
-        return frozenset(host for host in self.known if not self.ensemble.are_quorum({host, *self.company(host)}))
+        members = self.known - self.ensemble.roles.outsiders
+        return frozenset(host for host in members if not self.ensemble.are_quorum({host, *self.company(host)}))
 
     def company(self, host: str) -> list[str]:
         """The voters that may talk with a server."""
@@ -434,7 +482,16 @@ class Snapshot:
     situation: Situation
     verified: Situation
     """The situation if only verified faults had happened."""
+    members: Members
     data: Data = field(default_factory=Data)
+
+    @property
+    def ensemble(self) -> Ensemble:
+        return self.situation.ensemble
+
+    @property
+    def roles(self) -> Roles:
+        return self.members.roles
 
     @property
     def absent(self) -> frozenset[str]:
@@ -446,21 +503,22 @@ class Snapshot:
         return self.runs[host] is True and state is not None and is_established(state)
 
     def has_converged(self, majority: frozenset[str]) -> bool:
-        sids = self.situation.ensemble.sids
+        sids, sure = self.ensemble.sids, majority & self.roles.sure
         return any(
             self.runs[leader] is True
             and leads(self.states[leader])
-            and all(follows(self.states[host], self.states[leader], sids[leader]) for host in majority - {leader})
+            and all(follows(self.states[host], self.states[leader], sids[leader]) for host in sure - {leader})
             for leader in majority
         )
 
     @cached_property
     def conditions(self) -> Conditions | None:
         """Those under which a leader is due.  Beside something gray, they must not rest on anything in doubt."""
-        now, voters = self.situation, self.situation.ensemble.voters
+        now, voters = self.situation, self.ensemble.voters
         if now.majority is not None:
             return now.conditions
-        if any(self.runs[voter] is None or voter in now.maybe_restarted for voter in voters):
+        silent = {voter for voter in voters if self.runs[voter] is None} - now.ensemble.spares
+        if silent or now.maybe_restarted.intersection(voters):
             return None
         paused = frozenset(effect for effect in now.sure if effect[0] == "paused")
         if_verified = Situation(
@@ -488,7 +546,7 @@ class Snapshot:
 
     def has_leader(self) -> bool:
         """Whether a leader that is not gone holds a quorum with the voters that follow it and may talk with it."""
-        ensemble = self.situation.ensemble
+        ensemble = self.ensemble
         for leader, state in self.states.items():
             if leads(state) and not self.situation.is_offline(leader):
                 company = [
@@ -502,13 +560,13 @@ class Snapshot:
 
     def lead_without_quorum(self) -> set[str]:
         """The established leaders without a quorum, healthy or not."""
-        if self.phase == "end" and self.crashed.intersection(self.situation.ensemble.voters):
+        if self.phase == "end" and self.crashed.intersection(self.ensemble.voters):
             return set()
         return {host for host in self.situation.without_quorum if self.is_established(host)}
 
     def assumed_without_quorum(self) -> set[str]:
         """The leaders without a quorum whose state is only assumed."""
-        if self.phase == "end" and self.crashed.intersection(self.situation.ensemble.voters):
+        if self.phase == "end" and self.crashed.intersection(self.ensemble.voters):
             return set()
         states = {host: self.states[host] or {} for host in self.situation.without_quorum}
         return {host for host, state in states.items() if state.get("assumed") and may_be_established(state)}
@@ -521,6 +579,13 @@ def is_established(state: Value) -> bool:
 def named_epoch(state: Value) -> int | None:
     """Its epoch, unless that is a leader's which is only inferred."""
     return None if state["role"] == "LEADING" and state.get("epoch_inferred") else state.get("epoch")
+
+
+def has_role(state: Value | None) -> bool:
+    """Whether a server in this state has rejoined."""
+    if state is None or state.get("phase") not in (None, "broadcast"):
+        return False
+    return state.get("established") is not False if state["role"] == "LEADING" else state["role"] != "LOOKING"
 
 
 def may_be_established(state: Value) -> bool:
@@ -613,9 +678,8 @@ Situations = dict[Any, Situation]
 
 
 def remembered(situations: Situations, new: Situation) -> Situation:
-    return situations.setdefault(
-        (new.possible, new.sure, tuple(new.runs.values()), new.known, new.maybe_restarted, new.recovering), new
-    )
+    servers = (tuple(new.runs.values()), new.known, new.maybe_restarted, new.recovering)
+    return situations.setdefault((new.possible, new.sure, new.ensemble.roles, servers), new)
 
 
 def exit_causes(host: str) -> Effects:
@@ -655,13 +719,14 @@ def data_after(last: Snapshot, op: Value, faults: Faults, runs: Runs, states: di
     data = replace(data, began=data.began or any(effect[0] == "data" for effect in faults.possible))
     lost = {server for server in runs if runs[server] is False or (host, op["f"]) == (server, "started")}
     new = {server for server in lost if ("data", server) in faults.possible and op["type"] != "invoke"}
-    new = set() if host == "controller" or op["f"] == "stored" else new
+    new = set() if host == "controller" or op["f"] in ("stored", "members") else new
     if host in runs and op["f"] == "repaired":
         data = replace(data, repaired=data.repaired | {host}, corrupt=data.corrupt - {host})
         new |= {host} if data.began else set()
     if host in runs and op["f"] == "stopped" and not faults.ours & exit_causes(host):
         new |= {host} if is_on_trial(last, data, host) else set()
-    return replace(data, recovering=data.recovering | new)
+    fresh = {host} if "new" in op else set()
+    return replace(data, recovering=(data.recovering | new) - fresh, corrupt=data.corrupt - fresh)
 
 
 def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Situations) -> Snapshot:
@@ -699,7 +764,11 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
                 runs[of[0]] = True
     known = frozenset(server for server, state in states.items() if state is not None)
     data = data_after(last, op, faults, runs, states)
-    crashed = crashed_after(last, faults, runs, known) - data.recovering
+    stopped = [server for server in runs if does_not_run(ensemble, runs, server)]
+    members = last.members.after(op, rejoins=f == "state" and has_role(states[host]), stopped=stopped)
+    if members.roles != ensemble.roles:
+        ensemble = replace(ensemble, roles=members.roles, known={})
+    crashed = (crashed_after(last, faults, runs, known) - data.recovering) & members.roles.settled
     reported = {**last.reported, host: op} if f in REPORTS else last.reported
     released = last.released | {effect[1]: op for effect in last.faults.sure - faults.sure if effect[0] == "down"}
     maybe_restarted = frozenset(
@@ -720,16 +789,24 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
         up,
         recovering=data.recovering,
     )
-    return Snapshot(
-        phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified), data
-    )
+    verified = remembered(situations, verified)
+    return Snapshot(phase, faults, runs, states, crashed, reported, released, situation, verified, members, data)
 
 
-def snapshots(sorted_ops: list[Value], ensemble: Ensemble) -> list[Snapshot]:
+def snapshots(sorted_ops: list[Value], ensemble: Ensemble, members: Members) -> list[Snapshot]:
     """The cluster state after each op."""
     nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset())
     snapshot = Snapshot(
-        None, Faults({}, ensemble), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody
+        None,
+        Faults({}, ensemble),
+        nobody.runs,
+        dict.fromkeys(ensemble.sids),
+        frozenset(),
+        {},
+        {},
+        nobody,
+        nobody,
+        members,
     )
     situations: Situations = {}
     heals: list[Value] = []

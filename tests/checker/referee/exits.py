@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.checker.referee.case import INVALID, UNKNOWN, VALID, Case
-from tests.checker.referee.cluster import ANYTHING, FOREVER, Value, earliest, fields_of, latest
+from tests.checker.referee.cluster import ANYTHING, FOREVER, Value, earliest, fields_of, has_role, latest
 
 KILLED = (("signal", 9), ("exit", 137))
 GRACEFUL = (("exit", 0), ("signal", 15), ("exit", 143))
@@ -11,12 +11,6 @@ GRACEFUL = (("exit", 0), ("signal", 15), ("exit", 143))
 
 def ending(op: Value) -> tuple[str | None, int | None]:
     return fields_of(op).get("how"), fields_of(op).get("code")
-
-
-def has_role(state: Value | None) -> bool:
-    if state is None or state.get("phase") not in (None, "broadcast"):
-        return False
-    return state.get("established") is not False if state["role"] == "LEADING" else state["role"] != "LOOKING"
 
 
 class Server:
@@ -115,9 +109,20 @@ class Server:
         )
         return at_end and is_graceful and not marked
 
+    def may_be_outside(self, n: int) -> bool:
+        """Whether it is no member at place n, or may be none by a removal that does not fail."""
+        run, then = self.run, self.run.snapshots[n].members
+        return then.decided[self.host] == "none" or any(
+            name in then.those("undecided") if name in then.changes else change.invoke["time"] <= latest(run.sorted[n])
+            for name, change in run.members.changes.items()
+            if (change.host, change.role) == (self.host, "none") and change.outcome != "failed"
+        )
+
     def verdict(self, n: int) -> str:
         run, op = self.run, self.run.sorted[n]
         if self.is_ours(n) or self.is_near_a_fault(n) or self.is_by_design(n) or self.may_be_shutdown(n):
+            return VALID
+        if self.may_be_outside(n):
             return VALID
         if ending(op) in KILLED:
             return UNKNOWN
@@ -127,7 +132,8 @@ class Server:
         in_doubt = (
             run.lines_missing or run.after_a_service_exit(op["time"]) or run.snapshots[n].faults.possible & ANYTHING
         )
-        return INVALID if is_known and not in_doubt and not run.after_a_lost_sync(op["time"], [op]) else UNKNOWN
+        is_withdrawn = run.after_a_lost_sync(op["time"], [op]) or run.after_a_contradiction(op["time"])
+        return INVALID if is_known and not in_doubt and not is_withdrawn else UNKNOWN
 
 
 def is_complete(run: Case) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import combinations, takewhile
 
@@ -54,8 +54,21 @@ class Span:
     failed: list[Interval] = field(default_factory=list)
     """The times of the failed steps after which it went on."""
     failed_positions: list[tuple[int, int]] = field(default_factory=list)
-    gray: Conditions | None = None
-    """For a window beside something gray, its conditions."""
+    conditions: Conditions | None = None
+    """Those of a window."""
+
+    @property
+    def gray(self) -> Conditions | None:
+        """The same, beside something gray."""
+        return self.conditions if self.conditions and self.conditions.is_gray else None
+
+    @property
+    def lingering(self) -> Hosts:
+        return self.conditions.lingering if self.conditions else frozenset()
+
+    @property
+    def must_follow(self) -> Hosts:
+        return self.conditions.sure if self.conditions else frozenset()
 
 
 def own_stops(case: Case, n: int) -> dict[str, int]:
@@ -63,7 +76,7 @@ def own_stops(case: Case, n: int) -> dict[str, int]:
     snapshot = case.snapshots[n]
     return {
         voter: latest(op)
-        for voter in case.ensemble.voters
+        for voter in snapshot.roles.voters
         if snapshot.runs[voter] is False and not {("down", voter), ("paused", voter)} & snapshot.faults.sure
         for op in case.sorted[: n + 1]
         if op["process"] == voter and op["f"] == "stopped"
@@ -84,7 +97,7 @@ def restores(case: Case, n: int) -> bool:
     if op["process"] not in case.ensemble.sids:
         return False
     return op["f"] in ("started", "healed") or (
-        op["f"] == "state" and (case.snapshots[n - 1].states[op["process"]] is None or case.changes_membership(n))
+        op["f"] == "state" and (case.snapshots[n - 1].states[op["process"]] is None or case.changes_recovering(n))
     )
 
 
@@ -94,7 +107,7 @@ def may_precede_a_stop(case: Case, n: int, begin: float) -> bool:
     if op["process"] == "nemesis":
         counts = op["value"]["step"] in ("change", "stop")
     else:
-        counts = op["process"] in case.ensemble.voters and restores(case, n)
+        counts = op["process"] in case.snapshots[n].roles.voters and restores(case, n)
     return counts and any(stop > max(begin, earliest(op)) for stop in own_stops(case, n).values())
 
 
@@ -111,7 +124,7 @@ def later_ends(case: Case, n: int, hosts: Hosts, of_leader: bool) -> list[int]:
         not_before(case, op)
         for later, op in enumerate(case.sorted[n + 1 :], n + 1)
         if earliest(op) < earliest(case.sorted[n])
-        if (op["process"] in {*case.ensemble.voters, *hosts} and restores(case, later))
+        if (op["process"] in {*case.snapshots[later].roles.voters, *hosts} and restores(case, later))
         or (op["process"] in hosts and op["f"] == "stopped")
         or (op["process"] in hosts and op["f"] == "state" and of_leader and not is_established(op["value"]))
     ]
@@ -135,21 +148,23 @@ def unbroken(case: Case, holds: Sequence[Hosts | Conditions | None], of_leader: 
         held = holds[first]
         if held is None:
             continue
-        hosts, gray = (held.members, held if held.is_gray else None) if isinstance(held, Conditions) else (held, None)
+        hosts, conditions = (held.members, held) if isinstance(held, Conditions) else (held, None)
         opened, begin = first, settled(case, first, hosts)
         for n in range(first + 1, len(case.sorted) if over is None else over):
             if may_precede_a_stop(case, n, begin):
-                yield Span(hosts, opened, n, begin, closes(case, n, hosts, of_leader), gray=gray)
+                yield Span(hosts, opened, n, begin, closes(case, n, hosts, of_leader), conditions=conditions)
                 opened, begin = n, settled(case, n, hosts)
-        yield Span(hosts, opened, over, begin, closes(case, over, hosts, of_leader), gray=gray)
+        yield Span(hosts, opened, over, begin, closes(case, over, hosts, of_leader), conditions=conditions)
 
 
 def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
     """Whether only a step of the nemesis that failed lies between two consecutive spans."""
-    if one.over is None or (one.hosts, one.gray) != (two.hosts, two.gray):
+    if one.over is None or (one.hosts, one.conditions) != (two.hosts, two.conditions):
         return False
     return (
         (case.sorted[one.over]["type"], case.sorted[two.first]["type"]) == ("invoke", "fail")
+        and case.sorted[one.over]["process"] == case.sorted[two.first]["process"] == "nemesis"
+        and not any(map(case.changes_roles, range(one.over, two.first)))
         and max(op["time"] for op in case.sorted[: two.first + 1]) - earliest(case.sorted[one.over]) <= 60 * 10**9
         and not any(
             (op["type"] in ("ok", "info") and op["value"]["step"] != "arm")
@@ -246,7 +261,8 @@ def signs_of_a_leader(case: Case, hosts: Hosts, time: Interval) -> list[Interval
 def named_leaders(case: Case, window: Span, time: Interval) -> Iterator[Interval]:
     """The lasting times in which a server names a leader that enough others may follow, and that has not objected."""
     hosts = {sid: host for host, sid in case.ensemble.sids.items()}
-    able = window.hosts if window.gray is None else set(case.ensemble.voters) - window.gray.offline
+    ensemble = case.snapshots[window.first].ensemble
+    able = window.hosts if window.gray is None else set(ensemble.voters) - window.gray.offline
     roles = {host: intervals_of(case, host) for host in able}
     for follower, (state, begin, end) in ((host, interval) for host in able for interval in roles[host]):
         leader = hosts.get(state.get("leader", -1), follower)
@@ -254,7 +270,7 @@ def named_leaders(case: Case, window: Span, time: Interval) -> Iterator[Interval
             continue
         named = {leader: [({"role": "LEADING", "epoch": state.get("epoch")}, begin, end)]}
         if window.gray is None:
-            led = may_have_converged(case, roles | named, window.hosts | {leader}, [leader])
+            led = may_have_converged(case, roles | named, window.must_follow, [leader])
         else:
             links = window.gray.links if leader in able else frozenset()
             near = [host for host in able - {leader} if not {("drops", leader, host), ("drops", host, leader)} & links]
@@ -262,7 +278,7 @@ def named_leaders(case: Case, window: Span, time: Interval) -> Iterator[Interval
                 when
                 for size in range(len(near) + 1 if follower in near else 0)
                 for others in combinations(near, size)
-                if case.ensemble.are_quorum([leader, *others])
+                if ensemble.are_quorum([leader, *others])
                 for when in may_have_converged(case, roles | named, frozenset([leader, *others]), [leader])
             ]
         timed = case.group is None or leader in case.ensemble.voters
@@ -344,14 +360,14 @@ def intervals_of(case: Case, host: str) -> list[RoleInterval]:
 
 
 def may_have_converged(
-    case: Case, intervals_by_host: dict[str, list[RoleInterval]], majority: frozenset[str], leaders: Sequence[str] = ()
+    case: Case, intervals_by_host: dict[str, list[RoleInterval]], followers: Hosts, leaders: Iterable[str]
 ) -> list[tuple[float, float]]:
-    """The intervals, both ends included, in which a majority may have converged."""
+    """The intervals, both ends included, in which these followers may have followed one of these leaders."""
     overlaps = []
-    for leader in leaders or majority:
+    for leader in leaders:
         for leading, begin, end in intervals_by_host[leader]:
             together = [(begin, end)] if leads(leading) else []
-            for host in majority - {leader} if together else ():
+            for host in followers - {leader} if together else ():
                 together = [
                     (max(a, begin), min(b, end))
                     for state, begin, end in intervals_by_host[host]
@@ -395,24 +411,42 @@ def without_brief(case: Case, window: Span, led: list[Interval]) -> list[Interva
 def may_have_been_led(case: Case, intervals: dict[str, list[RoleInterval]], window: Span) -> list[Interval]:
     """The intervals in which a window's majority may have converged or, if it is gray, any quorum that can talk."""
     if window.gray is None:
-        return may_have_converged(case, intervals, window.hosts)
-    online = [voter for voter in case.ensemble.voters if voter not in window.gray.offline]
+        return may_have_converged(case, intervals, window.must_follow, window.hosts)
+    ensemble = case.snapshots[window.first].ensemble
+    online = [voter for voter in ensemble.voters if voter not in window.gray.offline]
     return [
         time
         for leader in online
         for size in range(len(online))
         for others in combinations([voter for voter in online if voter != leader], size)
-        if case.ensemble.are_quorum([leader, *others])
+        if ensemble.are_quorum([leader, *others])
         if not any({("drops", leader, other), ("drops", other, leader)} & window.gray.links for other in others)
         for time in may_have_converged(case, intervals, frozenset([leader, *others]), [leader])
     ]
 
 
+def removal_as_limit(case: Case, n: int, host: str) -> Value:
+    """The known limit that covers a server which lingers after place n."""
+    removal = case.snapshots[n].members.removal(host)
+    assert removal is not None
+    fault, then = removal.invoke["value"].get("fault"), case.snapshots[case.places[removal.invoke["index"]]]
+    kinds = [op["f"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["fault"] == fault]
+    led = then.is_established(host) or leads(then.states[host])
+    return {"kind": [*kinds, "reconfigure"][0], "role": "leader" if led else "follower"}
+
+
 def is_known_limit(case: Case, window: Span, expiry: float, end: float, bound: float) -> bool:
     """Whether a known limit covers a wait in a gray window that ran out at `expiry`, and lasted until `end`."""
+    if any(
+        removal_as_limit(case, window.first, host) in (case.value.get("known_limits") or ())
+        for host in window.lingering
+    ):
+        return True
     places = range(window.first, len(case.sorted) if window.over is None else window.over)
     for n in (n for n in places if n == window.first or case.sorted[n]["process"] == "nemesis"):
-        for name in case.snapshots[n].gray_faults() if case.snapshots[n].conditions == window.gray else ():
+        for name in (
+            case.snapshots[n].gray_faults() if window.gray and case.snapshots[n].conditions == window.gray else ()
+        ):
             first = case.snapshots[n].faults[name].first
             before, value = case.snapshots[case.sorted.index(first) - 1], first["value"]
             aimed_at = value.get("targets") or value.get("hosts") or ()
@@ -421,7 +455,7 @@ def is_known_limit(case: Case, window: Span, expiry: float, end: float, bound: f
             limit |= {key: value[key] for key in ("shape", "port") if value.get(key)}
             later = zip(case.sorted[n:], case.snapshots[n:], strict=True)
             ended = next((op["time"] for op, after in later if after.faults[name].first is not first), FOREVER)
-            if limit in case.value["known_limits"] and first["time"] <= expiry and end - ended <= bound:
+            if limit in (case.value.get("known_limits") or ()) and first["time"] <= expiry and end - ended <= bound:
                 return True
     return False
 
@@ -434,15 +468,16 @@ def gray_failures(case: Case) -> str:
     verdict = case.of_time(ran_out, unknown=unknown, tested=tested)
     if verdict != INVALID:
         return verdict
-    if not case.ensemble.has_sizes:
-        return UNKNOWN
+    is_old = not case.ensemble.has_sizes
+    unknown |= is_old
     bound = convergence_bound(case)
     standing = [
         expiry
         for span, expiry, time in waits
+        if span.lingering or not is_old
         if not is_known_limit(case, span, expiry, time[1], case.grown(bound, span.hosts, time))
     ]
-    withdrawn = any(map(case.after_a_lost_sync, ran_out))
+    withdrawn = any(case.after_a_lost_sync(time) or case.after_a_contradiction(time) for time in ran_out)
     verdict = case.of_time(standing, unknown=unknown or withdrawn, tested=True)
     return case.unless_damage(verdict, standing)
 
@@ -459,11 +494,11 @@ def convergence_bound(case: Case) -> float:
 def judge_windows(case: Case, *, gray: bool) -> tuple[list[tuple[Span, float, Interval]], bool, bool]:
     """Each expiry of the bound with its window and time; whether there is a doubt; whether a window was a test."""
     bound = convergence_bound(case)
-    intervals_by_host = {voter: intervals_of(case, voter) for voter in case.ensemble.voters}
+    intervals_by_host = {voter: intervals_of(case, voter) for voter in case.ever_voters}
     ran_out = []
     tested = contradicted = False
     for window in measured(case, [snapshot.conditions for snapshot in case.snapshots], of_leader=False):
-        if (window.gray is not None) != gray:
+        if bool(window.gray or window.lingering) != gray:
             continue
         led = may_have_been_led(case, intervals_by_host, window)
         tested |= any(begin <= window.end and window.begin <= end for begin, end in led)
@@ -491,9 +526,9 @@ def convergence(case: Case) -> str:
 def is_too_imprecise(case: Case) -> bool:
     """Whether a report of a voter may be of over two minutes before the time of an op that counts before it."""
     greatest, reports = float("-inf"), (*REPORTS, "healed", "starved")
-    for op in case.sorted:
+    for op, snapshot in zip(case.sorted, case.snapshots, strict=True):
         greatest = max(greatest, op["time"])
-        if op["f"] in reports and op["process"] in case.ensemble.voters and earliest(op) < greatest - WINDOW_NS:
+        if op["f"] in reports and op["process"] in snapshot.roles.voters and earliest(op) < greatest - WINDOW_NS:
             return True
     return False
 
@@ -507,8 +542,11 @@ def is_shown(case: Case, recovery_phase: str) -> bool:
         starved = {p.host for p in case.periods if p.first < began and n < p.over and recovery_phase == "everyone"}
         if shows(case, recovery_phase, snapshot) and starved.isdisjoint(snapshot.situation.majority or ()):
             return True
-        if op["f"] == "repaired" or (
-            op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start"
+        is_invoked = n > 0 and len(snapshot.members.changes) > len(case.snapshots[n - 1].members.changes)
+        if (
+            is_invoked
+            or op["f"] == "repaired"
+            or (op["process"] == "nemesis" and op["type"] == "invoke" and op["value"]["step"] == "start")
         ):
             return False
     return False
@@ -519,7 +557,9 @@ def shows(case: Case, recovery_phase: str, snapshot: Snapshot) -> bool:
     if majority is None or snapshot.faults.under_way:
         return False
     if recovery_phase == "everyone" and (
-        majority != set(case.ensemble.voters) - snapshot.absent or snapshot.faults.possible
+        majority != set(snapshot.roles.voters) - snapshot.absent
+        or snapshot.faults.possible
+        or snapshot.members.those("undecided")
     ):
         return False
     assumed = any((snapshot.states[host] or {}).get("assumed") for host in majority)

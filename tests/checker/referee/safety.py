@@ -122,10 +122,19 @@ def inferred_in_doubt(case: Case, taken: dict[int, list[Value]]) -> bool:
     return False
 
 
+def by_server(reports: list[Value]) -> list[list[Value]]:
+    """A host's reports, divided wherever a new server begins."""
+    servers: list[list[Value]] = [[]]
+    for op in reports:
+        servers += [[]] if "new" in op else []
+        servers[-1] += [] if "ignored" in op else [op]
+    return servers
+
+
 def epochs(case: Case) -> str:
     reported = False
     proofs = []
-    for reports in case.reported_by.values():
+    for reports in (own for ops in case.reported_by.values() for own in by_server(ops)):
         floor = last = -1
         of_floor: Value = {}
         of_last: Value = {}
@@ -176,11 +185,11 @@ def memory(op: Value) -> list[object]:
 
 
 def records(case: Case) -> Iterator[list[Value]]:
-    """Each host's `state`, `started`, `stopped` and `stored`, without the states that only repeat epochs and vote."""
+    """Each server's `state`, `started`, `stopped` and `stored`, without the states that only repeat epochs and vote."""
     for host in case.ensemble.sids:
         ops = [op for op in case.sorted if op["process"] == host]
         new = [op for n, op in enumerate(ops) if not n or op["f"] != "state" or memory(op) != memory(ops[n - 1])]
-        yield [op for op in new if op["f"] in (*REPORTS, "stored")]
+        yield from by_server([op for op in new if op["f"] in (*REPORTS, "stored")])
 
 
 def votes(case: Case) -> str:
@@ -242,7 +251,6 @@ def leaderships(reports: list[Value]) -> list[list[Value]]:
 def leader_history(case: Case) -> str:
     judged = shown = joined = False
     proofs = []
-    is_quorum = case.ensemble.is_quorum
     for host, sid in case.ensemble.sids.items():
         for reports in leaderships(case.reports[host]):
             established = [op for op in reports if is_established(op["value"])]
@@ -260,13 +268,15 @@ def leader_history(case: Case) -> str:
                     for other, (epoch, zxid) in acks.items()
                     if not (is_number(epoch) and is_number(zxid) and (epoch, zxid) > tuple(own))
                 }
-                if is_quorum(int(other) for other in acks) and not is_quorum(not_greater | {sid}):
+                ensemble = case.ensemble_at(op)
+                acked = [other for other, its_sid in ensemble.sids.items() if str(its_sid) in acks]
+                if ensemble.are_sure_quorum(acked) and not ensemble.is_quorum(not_greater | {sid}):
                     if is_established(op["value"]):
                         proofs.append([op])
                     elif host not in case.silent_hosts():
                         proofs.append([op, established[0]])
                     joined = True
-    return case.of_proofs(proofs, unknown=joined or not judged) if shown else NOT_TESTED
+    return case.of_quorums(proofs, unknown=joined or not judged) if shown else NOT_TESTED
 
 
 def evidence(case: Case) -> str:
@@ -299,7 +309,7 @@ def evidence(case: Case) -> str:
                 doubtful |= bool(established)
             proofs += [[min(never, key=leadership.index)]] if never else []
     reliable = [proof for proof in proofs if proof[0]["process"] not in case.silent_hosts()]
-    return case.of_proofs(reliable, unknown=doubtful or not ever or bool(proofs), own=True)
+    return case.of_quorums(reliable, unknown=doubtful or not ever or bool(proofs), own=True)
 
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:
@@ -331,6 +341,7 @@ def lacks_evidence(case: Case, host: str, reports: list[Value]) -> tuple[dict[st
     """The kinds that a leadership must show and did not, with the reports that added to each; and those that it did."""
     showing: dict[str, list[Value]] = {}
     shown: dict[str, set[int]] = {}
+    quorums = set()
     established = elected = False  # whether it was reported as such by then, and whether it showed votes before
     for op in reports:
         evidence = op["value"].get("evidence") or {}
@@ -345,12 +356,13 @@ def lacks_evidence(case: Case, host: str, reports: list[Value]) -> tuple[dict[st
         for kind, sids in shown.items():
             if len(sids) != sizes.get(kind):
                 showing.setdefault(kind, []).append(op)
+            if evidence.get(kind) is not None and case.ensemble_at(op).is_quorum(sids):
+                quorums.add(kind)
     must = {"votes"} & set(shown)
     for op in reports:
         if is_established(op["value"]):
             must |= {"votes", "epoch_acks"}
             must |= {"newleader_acks"} if op["value"].get("phase") == "broadcast" else set()
-    quorums = {kind for kind, sids in shown.items() if case.ensemble.is_quorum(sids)}
     return {kind: showing.get(kind, []) for kind in must - quorums}, quorums
 
 

@@ -8,7 +8,15 @@ from functools import cached_property
 from itertools import accumulate
 
 from tests.checker.referee.case import Case
-from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Period, impairs, starts_small_fault
+from tests.checker.referee.cluster import (
+    FOREVER,
+    Conditions,
+    Interval,
+    Period,
+    does_not_run,
+    impairs,
+    starts_small_fault,
+)
 
 Hosts = frozenset[str]
 
@@ -111,12 +119,12 @@ class Account:
             time
             for time, op, snapshot in after
             if op["f"] == "stopped" and op["process"] != "nemesis" and snapshot.phase == "end"
-            if not case.ensemble.are_quorum(
-                voter for voter in case.ensemble.voters if snapshot.runs[voter] is not False
+            if not snapshot.ensemble.are_quorum(
+                voter for voter in snapshot.roles.voters if not does_not_run(case.ensemble, snapshot.runs, voter)
             )
         ]
         self.end = min([greatest[-1], *stops])
-        runs = [time for time, _, snapshot in after if any(snapshot.runs[voter] for voter in case.ensemble.voters)]
+        runs = [time for time, _, snapshot in after if any(snapshot.runs[voter] for voter in snapshot.roles.voters)]
         creations = [
             op["time"]
             for op in case.ops
@@ -164,10 +172,10 @@ class Account:
                 stopped = op["f"] == "stopped" and not snapshots[n].faults.under_way
                 counts = (
                     stopped
-                    or self.case.changes_membership(n)
+                    or self.case.changes_recovering(n)
                     or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
                 )
-            members = snapshots[n].verified.conditions if counts else members
+            members = snapshots[n].verified.conditions if counts or self.case.decides(n) else members
             yield members
 
     def is_brief(self, first: int, over: int, members: list[Conditions | None]) -> bool:
@@ -184,7 +192,7 @@ class Account:
             and not any(
                 op["value"].get("evidence") and not starts_small_fault(op, case.snapshots[n].faults)
                 for n, op in enumerate(case.sorted[first + 1 : over + 1], first + 1)
-                if op["type"] == "ok" and op["value"]["step"] == "start"
+                if (op["process"], op["type"]) == ("nemesis", "ok") and op["value"]["step"] == "start"
             )
         )
 
@@ -202,10 +210,9 @@ class Account:
         for first, over in spans(list(zip(leaderless, members, strict=True))):
             if leaderless[first]:
                 places = [n for n in range(first, len(snapshots) if over is None else over) if self.states[n] != "led"]
-                voters = self.case.ensemble.voters
-                due = [snapshots[n].conditions or snapshots[n].verified.conditions for n in places]
-                hosts = {host for conditions in due for host in (conditions.members if conditions else voters)}
-                is_gray = any(one.is_gray for n in places if (one := snapshots[n].conditions))
+                due = {n: snapshots[n].conditions or snapshots[n].verified.conditions for n in places}
+                hosts = {host for n, one in due.items() for host in (one.members if one else snapshots[n].roles.voters)}
+                is_gray = any(one.is_for_gray_failures for n in places if (one := snapshots[n].conditions))
                 invoked = [
                     self.between(n, n + 1 if n + 1 < len(snapshots) else None)
                     for n in places
@@ -219,9 +226,9 @@ class Account:
         snapshots = self.case.snapshots
         booting = [snapshot.situation.boots(host) for snapshot in snapshots]
         alive = next((n for n, snapshot in enumerate(snapshots) if snapshot.runs[host] is not None), None)
-        if alive is not None and self.case.sorted[alive]["f"] == "state":
+        if alive is not None and self.case.sorted[alive]["f"] == "state" and host not in self.case.ensemble.spares:
             yield [self.between(0, alive)]
-        hindered = [impairs(snapshot.faults.verified, host) or host in snapshot.absent for snapshot in snapshots]
+        hindered = [impairs(one.faults.verified, host) or host in one.absent | one.roles.outsiders for one in snapshots]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
         excused += self.case.names.hindrances(host)
         yield from (outside(self.between(n, over), excused) for n, over in spans(booting) if booting[n])

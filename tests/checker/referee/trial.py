@@ -68,8 +68,10 @@ def is_verified_start(op: Value) -> bool:
 
 def is_incomplete(run: Case) -> bool:
     """Whether no fault was verified, or something is missing."""
+    has_fault = any(is_verified_start(op) and (has_lease(run.ops) or "idle" not in op) for op in run.sorted)
     return (
-        not any(is_verified_start(op) and (has_lease(run.ops) or "idle" not in op) for op in run.sorted)
+        not (has_fault or run.members.those("decided"))
+        or bool(run.members.those("undecided") or run.members.contradicted)
         or run.end is None
         or run.end.get("complete", True) is False
         or bool(run.events_missing)
