@@ -6,12 +6,14 @@ back goes to `harness.runs.intake`.
     with Deployment(plan, cluster, system, directory, run, monitor) as deployment:   # the injectors are up
         deployment.start_servers(60)
         deployment.send_all({"n2": {"do": "pause", "fault": "f1"}}, 20)
+        deployment.join("n4", Members(("n1", "n2", "n3", "n4")), 20)                 # a spare host waits until now
         deployment.stop_servers(60)
                                                     # every fault is undone, and the run's files on the hosts are gone
 """
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import itertools
 import json
@@ -19,13 +21,14 @@ import logging
 import shlex
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from onethrone.checker import synonyms
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import Members, RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected, masking
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
@@ -52,8 +55,10 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.systems.reports import ReportedError
 from onethrone.harness.systems.services import WithServices, health_check
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
@@ -103,7 +108,10 @@ class Deployment:
         directory: str,
         run: RunOp,
         monitor: ClusterMonitor,
+        joined: dict[str, Members] | None = None,
     ) -> None:
+        """`joined` is the system's `Ensemble.joined`."""
+        self._joined = {} if joined is None else joined
         self._cluster = cluster
         self._directory = directory
         self._folders = {
@@ -113,10 +121,12 @@ class Deployment:
         self._system = system
         self._candidates = run.candidates
         self._unstarted = set(self._candidates)
-        """The candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
+        """Spares, the candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
         system = WithServices(system, cluster.services)
         self._specs = {host: system.server(host) for host in cluster.remotes}
         self._servers = {host: self._specs[host] for host in cluster.servers}
+        self._resting = set(monitor.view().spares)
+        """The spares, and the hosts whose servers have left.  Not even a reboot starts them."""
         self._installed: dict[str, list[str]] = {}
         """By host, the files that are not its server's data, wherever they lie."""
         self._releases = {"": Release(system, cluster.programs)}
@@ -142,6 +152,7 @@ class Deployment:
         )
         self._moves = Moves(cluster, self._injectors, self._specs, directory)
         self._seed = plan.seed
+        self._init_output = b""
         self._stop_s, self._step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
@@ -259,18 +270,19 @@ class Deployment:
 
     def sync_data(self, deadline_s: float) -> None:
         """Let all that the servers have written so far count as synced in a power cut.  Raises HostError."""
-        if hosts := self._cluster.hosts_with(SNAPSHOTS):
+        if hosts := list(filter(self._monitor.is_member, self._cluster.hosts_with(SNAPSHOTS))):
             self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Put all files on the hosts, and start servers and services in their order.  Candidates wait.
+        """Put all files on the hosts, and start servers and services in their order.  Candidates and spares wait.
 
         Raises HostError and SetupFailed.
         """
         self._unstarted.update(self._specs)
         self._on_each_host(self._upload_files)
         self._stream_logs()
-        hosts = [host for host in self._specs if host not in self._candidates]
+        self._define(self._resting, deadline_s)
+        hosts = [host for host in self._specs if host not in (*self._candidates, *self._resting)]
         self.order.start(hosts, lambda ready: self._start(ready, deadline_s), deadline_s)
         self._status_poller.start()
 
@@ -284,6 +296,62 @@ class Deployment:
         for host, answer in self._injectors.send_all(requests, deadline_s).items():
             if host in self._servers or not self.order.is_gone(host):  # a job may be over at once
                 answer.expect()
+
+    def join(self, host: str, members: Members, deadline_s: float) -> None:
+        """Start a new server, with empty data, that is configured to join these members.  It is one of them.
+
+        A server that still runs on the host is stopped first.  Unless that host was upgraded, the new server runs
+        the release of most members.  If a fault holds it down, it starts when that fault ends.  Raises HostError.
+        """
+        is_used = host not in self._unstarted
+        self.leave(host, deadline_s)
+        self._joined[host] = members
+        versions = Counter(self._release_on[other].version for other in members.voters if other != host)
+        version = self._release_on[host].version or max(versions, key=versions.__getitem__, default="")
+        release = self._release_on[host] = self._releases[version]
+        spec = self._specs[host] = self._servers[host] = release.system.server(host)
+        self._upload_files(host)
+        for staged in self._releases.values():
+            staged.forget(host)
+            if staged.version:
+                self._stage_on(host, staged)
+        self.intake.replace_server(host, spec)
+        self._status_poller.replace_query(host, spec.status)
+        self._unstarted.discard(host)
+        self._define([host], deadline_s, empty=is_used and bool(spec.data_dir or not spec.before_join))
+        if spec.before_join:
+            remote = self._cluster.remotes[host]
+            command = remote.limited(deadline_s, *release.with_programs(host, spec.before_join))
+            remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
+        self._resting.discard(host)
+        self._request_all({host: Request(do="start")}, deadline_s)
+
+    def leave(self, host: str, deadline_s: float) -> None:
+        """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""
+        self._resting.add(host)
+        how = "kill" if self._monitor.is_paused(host) else "stop"
+        self._request_all({host: Request(do="stop", how=how)}, deadline_s)
+
+    def _define(self, hosts: Collection[str], deadline_s: float, *, empty: bool = False) -> None:
+        """Describe servers that do not run to their injectors, so that faults can hold them all the same."""
+        requests = {host: Request(do="define", server=self._start_definition(host), empty=empty) for host in hosts}
+        self._request_all(requests, deadline_s)
+
+    @contextlib.contextmanager
+    def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
+        """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
+
+        def run(argv: Sequence[str]) -> str:
+            command = self._release_on[host].with_programs(host, argv)
+            result = self._cluster.remotes[host].run(command, deadline_s=deadline_s, check=False)
+            if result.status != 0:
+                why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
+                error = OperationFailed if result.status == REFUSED else OutcomeUnknown
+                raise error(why or f"the command failed with exit code {result.status}")
+            return result.stdout.decode(errors="replace")
+
+        with self._status_poller.connecting(host) as connect:
+            yield ServerAccess(host, connect, run, deadline_s)
 
     def _stream_logs(self) -> None:
         for host, server in self._servers.items():
@@ -324,14 +392,14 @@ class Deployment:
 
     def init(self, within_s: float) -> None:
         """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
-        commands = {host: server.init(within_s) for host, server in self._servers.items() if server.init}
-        output = b""
+        members = {host: server for host, server in self._servers.items() if self._monitor.is_member(host)}
+        commands = {host: server.init(within_s) for host, server in members.items() if server.init}
         if any(commands.values()):
             self._monitor.log("initializing the cluster")
         for round_ in itertools.zip_longest(*commands.values()):
             for host, argv in zip(commands, round_, strict=True):
                 if argv:
-                    output = self._run_init_command(host, argv, output, within_s + INIT_GRACE_S)
+                    self._init_output = self._run_init_command(host, argv, self._init_output, within_s + INIT_GRACE_S)
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, deadline_s: float) -> bytes:
         remote = self._cluster.remotes[host]
@@ -521,6 +589,9 @@ class Deployment:
             self._stage_on(host, release)
         self._injectors.restart(host, offsets)
         self.start_latency(reboots.DEADLINE_S, [host])
+        if host in self._resting:
+            self._define([host], reboots.DEADLINE_S)
+            return
         self._injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
@@ -579,7 +650,8 @@ class Deployment:
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
         """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
-        inspections = {host: server.inspection for host, server in self._servers.items() if server.inspection}
+        started = {host: server for host, server in self._servers.items() if host not in self._unstarted}
+        inspections = {host: server.inspection for host, server in started.items() if server.inspection}
         if not inspections:
             return
         data_dirs = {host: folder / "data" for host, folder in folders.items()}

@@ -32,7 +32,6 @@ import contextlib
 import copy
 import dataclasses
 import errno
-import functools
 import logging
 import os
 import shlex
@@ -68,8 +67,8 @@ from onethrone.harness.hosts import STATE_DIRECTORY, reachability
 from onethrone.harness.plan import generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, host_names, system_of
+from onethrone.harness.plan.hosts import spec_with_spares
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, system_of
 from onethrone.harness.report.changes import incident_file
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
@@ -88,6 +87,7 @@ from onethrone.harness.runs.intake import NoEpochs
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live_faults import LiveFaults
 from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.names import nodes_of
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.releases import Release, Releases, check_claims
@@ -236,6 +236,7 @@ def execute(
         NoEpochs: The system claims `unique-leader`, and its first leader names no epoch.  The folder stays, too.
     """
     progress.hold_clock()
+    plan = plan if live else run_schedule.with_spares(plan)
     fixed_schedule = None if live else _check_schedule(plan, progress)
     with _interruptible() as release:
         folder = folders.create(results, plan.name)
@@ -334,7 +335,7 @@ class _Run:
         self.keep = keep
         self.folder = folder
         self.progress = progress
-        self.names = host_names(plan)
+        self.names = all_hosts(plan)
         self.still_broken: list[str] = []
         self.impossible_faults: dict[str, str] = {}
 
@@ -346,7 +347,7 @@ class _Run:
         ):
             name = folder.path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
             directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
-            system, ensemble = self.create_system(cluster, directory)
+            system, ensemble = self.create_system(cluster, directory, fixed_schedule)
             capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
             run_schedule.check_latency(plan, capabilities)
             faults: Schedule | LiveFaults
@@ -400,7 +401,14 @@ class _Run:
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
         monitor = ClusterMonitor(
-            recorder, self.names, ensemble.observers, self.progress, profile.words.epoch, run.candidates, run.lease
+            recorder,
+            self.names,
+            ensemble.observers,
+            self.progress,
+            profile.words.epoch,
+            run.candidates,
+            run.lease,
+            ensemble.spares,
         )
         rules = rules_of(system)
         watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_bounds else None
@@ -408,7 +416,7 @@ class _Run:
         if isinstance(system, AttachedSystem):
             deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
         else:
-            deployment = Deployment(self.plan, cluster, system, directory, run, monitor)
+            deployment = Deployment(self.plan, cluster, system, directory, run, monitor, ensemble.joined)
         phases = Phases(
             self.plan,
             self.folder,
@@ -444,7 +452,7 @@ class _Run:
 
     def repair(self) -> str:
         """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""
-        spec, directory = host_spec(self.plan.hosts), self.plan.hosts.directory
+        spec, directory = spec_with_spares(self.plan.hosts), self.plan.hosts.directory
         if not self.still_broken or (spec.provisioned and not self.keep):
             return ""
         heal = ["onethrone", "heal", "--hosts", ",".join(spec.names)]
@@ -453,12 +461,16 @@ class _Run:
         problems = " ".join("; ".join(self.still_broken).split())
         return f"STILL BROKEN: {problems}. Repair that by hand, then run `{shlex.join(heal)}`."
 
-    def create_system(self, cluster: Cluster, directory: str) -> tuple[System, Ensemble]:
+    def create_system(self, cluster: Cluster, directory: str, schedule: Schedule | None) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, cluster, directory)
-        ensemble = dataclasses.replace(ensemble_of(self.plan, nodes_of(cluster, directory)), owners=cluster.book.owners)
+        ensemble = dataclasses.replace(
+            ensemble_of(self.plan, nodes_of(cluster, directory)),
+            owners=cluster.book.owners,
+            changes_members=run_schedule.may_change_members(self.plan, schedule),
+        )
         return system_of(self.plan, ensemble), ensemble
 
 
@@ -483,11 +495,13 @@ class Phases:
     own_errors: list[str] = dataclasses.field(default_factory=list)
     """What went wrong with a workload of the user's."""
 
-    @functools.cached_property
-    def servers(self) -> list[str]:
-        """The hosts that elect a leader among themselves: all but the candidates for a lease."""
-        competing = self.system.profile().candidates
-        return [name for name in self.names if name not in competing]
+    def __post_init__(self) -> None:
+        self.changes = MemberChanges(self.system, self.names, self.deployment, self.monitor)
+
+    @property
+    def servers(self) -> Sequence[str]:
+        """The hosts that elect a leader among themselves: the members, and no candidates for a lease."""
+        return self.monitor.electors
 
     def run(self, faults: Schedule | LiveFaults, watch: Watch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
@@ -506,7 +520,7 @@ class Phases:
             self.copy_data(faults)
             if isinstance(faults, Schedule):
                 with custom_workload.running(
-                    self.plan, self.cluster, self.system, self.recorder, self.progress
+                    self.plan, self.cluster, self.system, self.recorder, self.progress, self.monitor.is_member
                 ) as errors:
                     driver = self.run_schedule(faults, watch)
                 self.own_errors += errors
@@ -526,7 +540,7 @@ class Phases:
     def run_schedule(self, schedule: Schedule, watch: Watch | None) -> NemesisDriver:
         driver = NemesisDriver(
             schedule,
-            self.deployment.send_all,
+            self.changes.send_all,
             self.cluster.addresses,
             self.recorder,
             self.monitor,
@@ -540,7 +554,7 @@ class Phases:
             election=self.run_op.election,
             objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
         )
-        self.not_undone = driver.not_undone
+        self.not_undone, self.changes.cancelled = driver.not_undone, driver.finished
         untried = self.log_untried(schedule)
         try:
             with self.showing_time_left(schedule):
@@ -571,11 +585,11 @@ class Phases:
                 self.deployment.stage(release)
 
         live_faults.prepare = stage_releases
-        send_all, addresses = self.deployment.send_all, self.cluster.addresses
+        send_all, addresses = self.changes.send_all, self.cluster.addresses
         nemesis = LiveNemesis(
             live_faults, self.folder.schedule, send_all, addresses, self.recorder, self.monitor, self.progress, watch
         )
-        self.not_undone = nemesis.not_undone
+        self.not_undone, self.changes.cancelled = nemesis.not_undone, nemesis.finished
         try:
             with nemesis:
                 live(self, nemesis, workload)
@@ -785,6 +799,7 @@ class Phases:
             seed=self.plan.seed,
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
             is_paused=self.monitor.is_paused,
+            is_member=self.monitor.is_member,
         )
 
     def begin_shutdown(self) -> None:
@@ -803,6 +818,7 @@ class Phases:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
+        self.changes.stop()
         self.begin_shutdown()  # not earlier: in that phase, reads count as final even if the cluster has not recovered
         if line := self.rules.describe_end(self.monitor):
             self.progress.log(line)

@@ -116,6 +116,7 @@ class Ensemble:
             any.  See `initial_nodes`.
         joined: For each host whose server joins or has joined during the run, the members once it has.  The harness
             fills it in before it asks for that server's `ServerSpec` again.
+        changes_members: Whether the run may change the members.  Some systems need a setting for that.
     """
 
     nodes: Mapping[str, Node]
@@ -128,6 +129,7 @@ class Ensemble:
     owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     spares: Collection[str] = ()
     joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
+    changes_members: bool = False
 
     @property
     def initial_nodes(self) -> dict[str, Node]:
@@ -656,6 +658,8 @@ class ServerSpec:
         step_down: A command that asks the server to step down, for the fault of that name.  It must print the server's
             response, and exit with 0 if the server received the request, whether it leads or not.
         membership: How to list and change the members through this server.  With None, they never change.
+        before_join: A command that runs as root before a server that joins is started, and after `data_dir` was
+            emptied.  Its standard input is the last output of `init`.
         status: Queries the server's state, as a second witness beside its log.  If the two contradict each other, the
             verdict is unknown rather than invalid.  Takes a function that connects to a port of the host, and a
             deadline in seconds.  Returns one report for each group, of which only `role`, `leader`, `epoch` and `group`
@@ -698,6 +702,7 @@ class ServerSpec:
     prepare: Sequence[str] = ()
     step_down: Sequence[str] = ()
     membership: Reconfiguration | None = None
+    before_join: Sequence[str] = ()
     status: Callable[[Connect, float], Iterable[StateReport]] | None = None
     state_files: StateFiles | None = None
     inspection: Inspection | None = None

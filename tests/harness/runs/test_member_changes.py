@@ -1,0 +1,214 @@
+"""The procedures that change the members: against servers in memory, and against etcd in a lab."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+import onethrone
+from onethrone.checker.history import read
+from onethrone.checker.membership import ROLE_AFTER, Membership
+from onethrone.checker.schema import Members
+from onethrone.harness import UsageError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.dry_run import dry_run
+from onethrone.harness.runs.member_changes import MemberChanges
+from onethrone.harness.runs.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.options import plan_of
+from onethrone.harness.systems.interface import Timing
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
+from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
+from onethrone.nemesis.faults import Fault, Request
+from onethrone.nemesis.schedule import Schedule
+from tests.support.paths import ROOT
+
+HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
+
+
+@pytest.fixture
+def brisk(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("member_changes.POLL_S", "member_changes.RETRY_S", "member_polls.PERIOD_S", "nemesis_driver.POLL_S"):
+        monkeypatch.setattr(f"onethrone.harness.runs.{name}", 0.002)
+
+
+class Servers:
+    """Stands in for a deployment.  n1 leads, and all servers know each change at once."""
+
+    def __init__(self, folder: Path, deadline_s: float = 60.0, **rules: Any) -> None:
+        self.recorder = Recorder(folder / "history.jsonl")
+        self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True), spares=SPARES)
+        self.config = Membership(self.monitor.membership.roles)
+        self.calls: list[str] = []
+        self.respond: Callable[[MemberChange], None] = self.apply
+        self.lists: Callable[[str], Members] = lambda _: self.config.members
+        spec = SimpleNamespace(membership=Reconfiguration(lambda server: self.lists(server.host), self.ask, **rules))
+        profile = SimpleNamespace(timing=Timing(detect_s=0.01, boot_bound_s=deadline_s))
+        system = SimpleNamespace(profile=lambda: profile, server=lambda _: spec)
+        self.changes = MemberChanges(cast(Any, system), HOSTS, cast(Any, self), self.monitor)
+        for host in HOSTS[:3]:
+            self.report(host, "started")
+        self.report("n1", "state", role="LEADING", leader=1, epoch=1, established=True, phase="broadcast")
+
+    def report(self, host: str, f: str, **value: Any) -> None:
+        self.monitor.report(host, f, value, controller_ns=time.monotonic_ns())
+
+    def ask(self, server: ServerAccess, step: MemberChange) -> None:
+        self.respond(step)
+
+    def apply(self, step: MemberChange) -> None:
+        if self.config.roles[step.host] != ROLE_AFTER[step.action]:
+            self.calls.append(f"{step.action} {step.host}")
+            self.config.roles[step.host] = ROLE_AFTER[step.action]
+
+    @contextlib.contextmanager
+    def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
+        yield ServerAccess(host, cast(Any, None), cast(Any, None), deadline_s)
+
+    def join(self, host: str, members: Members, deadline_s: float) -> None:
+        self.calls.append(f"start {host}")
+        self.report(host, "started")
+
+    def leave(self, host: str, deadline_s: float) -> None:
+        if self.monitor.all_running([host]):
+            self.calls.append(f"stop {host}")
+            self.report(host, "stopped")
+
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        for host, request in requests.items():
+            self.calls.append(f"{request['do']} {host}")
+            if request["do"] == "step-down":
+                self.report(host, "state", role="LOOKING")
+        return {host: Answer(True) for host in requests}
+
+    def run(self, *faults: Fault) -> list[str]:
+        """The outcomes of the steps and of the faults' starts, in order."""
+        schedule, addresses = Schedule.storm_only(faults, servers=3, end_s=0.01), dict.fromkeys(HOSTS, ("127.0.0.1",))
+        driver = NemesisDriver(
+            schedule, self.changes.send_all, addresses, self.recorder, self.monitor, Progress(quiet=True)
+        )
+        driver.run()
+        self.changes.stop()
+        self.recorder.close()
+        assert not driver.errors
+        ops = [op for op in read(self.recorder.path) if op.type != "invoke"]
+        ops = [op for op in ops if op.f == "reconfigure" or op.value.get("step") == "start"]
+        return [f"{op.value.get('change', op.value['fault'])} {op.type}" for op in ops]
+
+
+def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", **params: str) -> Fault:
+    return Fault(id, f"{verb}-member", 0.0, for_s, targets, params=params)
+
+
+LIKE_ETCD = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
+
+
+@pytest.mark.usefixtures("brisk")
+@pytest.mark.parametrize(
+    ("rules", "change", "calls"),
+    [
+        ({}, fault("replace", "n2"), "start n4, add-voter n4, remove n2, stop n2"),
+        (LIKE_ETCD, fault("replace", "n2"), "remove n2, stop n2, add-learner n4, start n4, promote n4"),
+        (LIKE_ETCD, fault("add", "spare", join="voter"), "add-voter n4, start n4"),
+        ({}, fault("replace", "n2", onto="same"), "remove n2, stop n2, start n2, add-voter n2"),
+        ({}, fault("remove", "n2", removed="running"), "remove n2"),
+        ({}, fault("remove", "n2", 0.001, removed="returns"), "kill n2, remove n2, undo n2"),
+        ({"removes_leader": False}, fault("remove", "leader"), "step-down n1, remove n1, stop n1"),
+    ],
+)
+def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change: Fault, calls: str) -> None:
+    servers = Servers(tmp_path, **rules)
+    assert {outcome.split()[1] for outcome in servers.run(change)} == {"ok"}
+    assert ", ".join(servers.calls) == calls
+
+
+@pytest.mark.usefixtures("brisk")
+def test_procedures_run_one_at_a_time_and_before_the_recovery(tmp_path: Path) -> None:
+    servers = Servers(tmp_path)
+    outcomes = servers.run(fault("add", "spare"), fault("remove", "n4", id="f2"), fault("remove", "n4", id="f3"))
+    assert outcomes == ["f1.1 ok", "f1 ok", "f2.1 ok", "f2 ok", "f3 fail"]
+    ops = list(read(servers.recorder.path))
+    recovery = next(op for op in ops if op.value == {"phase": "majority"})
+    assert all(op.index < recovery.index for op in ops if op.f == "reconfigure")
+
+
+@pytest.mark.usefixtures("brisk")
+def test_a_step_is_repeated_and_is_ok_if_only_its_answer_was_lost(tmp_path: Path) -> None:
+    servers, refusals = Servers(tmp_path, **LIKE_ETCD), [OperationFailed("busy")] * 2
+
+    def respond(step: MemberChange) -> None:
+        if refusals:
+            raise refusals.pop()
+        servers.apply(step)
+        raise OutcomeUnknown("timeout")
+
+    servers.respond = respond
+    assert servers.run(fault("add", "spare")) == ["f1.1 ok", "f1.2 ok", "f1 ok"]
+    assert servers.calls == ["add-learner n4", "start n4", "promote n4"]
+
+
+@pytest.mark.usefixtures("brisk")
+@pytest.mark.parametrize(
+    ("first", "outcome", "calls"),
+    [(OperationFailed, "fail", ["start n4", "stop n4"]), (OutcomeUnknown, "info", ["start n4"])],
+)
+def test_a_step_fails_only_if_every_try_was_refused(tmp_path: Path, first: Any, outcome: str, calls: Any) -> None:
+    servers, errors = Servers(tmp_path, deadline_s=0.05), [first("no")]
+
+    def respond(step: MemberChange) -> None:
+        raise errors.pop() if errors else OperationFailed("busy")
+
+    servers.respond = respond
+    assert servers.run(fault("replace", "n2")) == [f"f1.1 {outcome}", f"f1 {outcome}"]
+    assert servers.calls == calls
+
+
+@pytest.mark.usefixtures("brisk")
+def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) -> None:
+    servers = Servers(tmp_path, deadline_s=0.1)
+    servers.lists = lambda host: servers.config.members if host == "n1" else Members(HOSTS[:3])
+    assert servers.run(fault("remove", "n2")) == ["f1.1 info", "f1 info"]
+    assert servers.calls == ["remove n2"]
+    reporters = [op.process for op in read(servers.recorder.path) if op.f == "members" and op.process != "n1"]
+    assert len(reporters) == len(set(reporters)), "a list is recorded only when it changes"
+
+
+@pytest.mark.parametrize(
+    ("options", "change", "error"),
+    [
+        ({"system": "nats"}, {}, "nats does not say how its members change"),
+        ({"system": "onethrone"}, {}, "onethrone does not say how its members change"),
+        ({"system": "pysyncobj"}, {"join": "learner"}, "no server joins pysyncobj as a learner"),
+    ],
+)
+def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: Any, error: str) -> None:
+    with contextlib.ExitStack() as resources, pytest.raises(UsageError, match=error):  # noqa: PT012 - either may raise
+        plan, _ = plan_of({**options, "schedule": [{"kind": "add-member", **change}]}, resources, dry_run=True)
+        dry_run(plan)
+
+
+def outcomes_of_changes(run: onethrone.Run) -> list[str]:
+    ops = [op for op in read(run.folder) if op.process == "nemesis" and op.f.endswith("-member")]
+    return [op.type for op in ops if op.value["step"] == "start" and op.type != "invoke"]
+
+
+@pytest.mark.members
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize(("example", "changes"), [("grow-and-shrink", 4), ("replace-all", 3)])
+def test_etcd_changes_its_members_under_faults(tmp_path: Path, example: str, changes: int, seed: int) -> None:
+    schedule = ROOT / f"examples/schedules/members-{example}.toml"
+    run = onethrone.run("etcd", hosts="lab:3", schedule=schedule, seed=seed, results=tmp_path)
+    assert run.valid is True, run.summary
+    assert outcomes_of_changes(run) == ["ok"] * changes
+    last = next(op.value for op in reversed(list(read(run.folder))) if op.f == "members")
+    assert len(last["voters"]) == 3
+    assert example != "replace-all" or last["voters"] == ["n4", "n5", "n6"]
