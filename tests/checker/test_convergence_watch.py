@@ -224,3 +224,14 @@ def test_a_report_waits_for_the_declaration_of_its_group_even_if_that_has_a_late
         watch.feed([story.state(host, role, "broadcast", at=0.99, **fields)])
     watch.catch_up(1_145_000_000)
     assert watch.outcome(2_000_000_000) == CONVERGED
+
+
+def test_a_change_of_members_that_is_refused_holds_no_fault_beyond_the_bound() -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0)
+    story.stopped("n1", at=1.01)
+    story.add("nemesis", "invoke", "remove-member", {"fault": "f2", "step": "start", "hosts": [], "effects": []}, at=2)
+    story.add(
+        "controller", "invoke", "reconfigure", {"change": "c", "action": "remove", "host": "n1", "fault": "f2"}, at=2
+    )
+    assert ending(story, 2.0) == (BOUND, about(2.0 + 4 / 3 * CONVERGENCE_S))
