@@ -59,7 +59,8 @@ def headline(failover: Failover) -> str:
 
 
 def _slowest(failover: Failover) -> str:
-    main = [(row, *row.distributions[0]) for row in failover.rows]
+    place = int(set(failover.faults) <= set(REPLACEMENTS))  # these are about the time without writes
+    main = [(row, *row.distributions[place]) for row in failover.rows]
     medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
         return f"No time {NAMES[main[0][1] if main else 'without_leader']} could be measured"

@@ -7,7 +7,7 @@ import { xOf } from './view.js';
 
 const STRIP = 13;
 /* How strongly a strip is filled.  A host that is no member has only its label. */
-const ALPHAS = { voter: 0.22, learner: 0.08 };
+const ALPHAS = { voter: 0.22, learner: 0.3 };
 
 export const rosterHeight = () => (run.roster ? STRIP + 1 : 0);
 /* A lane's status at `t`; undefined in a run without a roster. */
@@ -21,7 +21,7 @@ export const drawRoster = (lane, y) => {
     if (xOf(member.b) < size.gutter || xOf(member.a) > size.width) continue;
     const x = Math.max(xOf(member.a), size.gutter);
     const width = Math.max(Math.min(xOf(member.b), size.width) - x - 1, isUndecided ? 2 : 0);
-    ctx.fillStyle = isUndecided ? colors.limit : colors.good;
+    ctx.fillStyle = status === 'voter' ? colors.good : colors.limit;
     ctx.globalAlpha = isUndecided ? 1 : (ALPHAS[status] ?? 0);
     ctx.fillRect(x, y, width, STRIP);
     ctx.globalAlpha = 1;
