@@ -536,6 +536,9 @@ class ClusterState(ServerStates):
         silent = self.effects.hosts_in((unseen | self.health.maybe_restarted) & self.voter_set.voters)
         if silent and self.fault_state.possible == self.fault_state.verified:
             return f"no report had arrived from {', '.join(silent)}"
+        unsettled = self.effects.hosts_in(self.voter_set.voters & ~self.voter_set.settled)
+        if unsettled and self.fault_state.possible == self.fault_state.verified:
+            return f"no majority was certain while {', '.join(unsettled)} joined or left"
         if self.fault_state.possible == self.fault_state.verified:
             return "this history is too old to say whether its faults were large enough to explain that"
         return f"a fault may have been active that was never verified ({', '.join(self.fault_state.unverified())})"

@@ -122,8 +122,9 @@ class GroupHealth:
             up = with_state | self.crashed | maybe_restarted
             offline = effects.downs & ~up | effects.paused(verified)
             self.verified = voter_set.conditions(explaining, offline, up & ~effects.unhealthy(explaining), recovering)
-        self.faulted = not self.verified.connected
-        """Whether verified faults and booting servers explain why there is no healthy majority."""
+        self.faulted = not self.verified.connected and (verified != 0 or voter_set.settled == voter_set.voters)
+        """Whether verified faults and booting servers explain why there is no healthy majority.  A change of members
+        explains nothing by itself."""
         self.quorate: dict[tuple[str, int], bool] = {}
         """The memo table of `ClusterState.may_have_quorum`, by leader and silent voters."""
 

@@ -85,6 +85,8 @@ class MemberRecord:
         """The time, in ns, of the last op `reconfigure`; None in a run without changes."""
         self.decided_by: Op | None = None
         """The last op after which a change was decided."""
+        self.decided = 0
+        """The number of changes that were."""
         self.failed: set[str] = set()
         """The changes that were dropped by their `fail`."""
         self.removals: dict[str, Removal] = {}
@@ -111,8 +113,8 @@ class MemberRecord:
         if self.last_step is None:
             return False
         down = fault_state.stopped | self.idle(fault_state)
-        if self.membership.decide(self._effects.hosts_in(self._effects.downs & ~down)):
-            self.decided_by = op
+        if decided := self.membership.decide(self._effects.hosts_in(self._effects.downs & ~down)):
+            self.decided_by, self.decided = op, self.decided + len(decided)
         return self._update(joining, now)
 
     def idle(self, fault_state: FaultState) -> int:
@@ -193,6 +195,11 @@ class MemberRecord:
     def all_voters(self) -> list[str]:
         """The hosts that have ever been possible voters, in the order of their sids."""
         return [host for host in self.membership.roles if (host, VOTER) in self._once_possible]
+
+    def counts(self) -> dict[str, int]:
+        """Returns how many changes were `decided`, `failed` and are `undecided`; nothing in a run without any."""
+        counts = {"decided": self.decided, "failed": len(self.failed), "undecided": len(self.membership.undecided)}
+        return {} if self.last_step is None else counts
 
     def reasons(self) -> list[Reason]:
         """Returns why the members are not known, after the last op."""

@@ -262,6 +262,17 @@ def _summarize_valid(label: str, held: Sequence[str], facts: RunFacts) -> Summar
     return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
 
 
+def describe_changes(counts: Mapping[str, int]) -> str:
+    """Returns a sentence on `MemberRecord.counts`, so that a run of refusals does not pass for a test; or nothing.
+
+    >>> describe_changes({"decided": 2, "failed": 1, "undecided": 0})
+    'Changes of membership: 2 took effect, 1 failed.'
+    """
+    words = {"decided": "took effect", "failed": "failed", "undecided": "stayed undecided"}
+    parts = [f"{count} {words[outcome]}" for outcome, count in counts.items() if count or outcome == "decided"]
+    return f"Changes of membership: {', '.join(parts)}." if parts else ""
+
+
 def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     """The promises that were seen broken and are not judged."""
     unclaimed = [result for result in results.values() if not result.judged and result.valid is False]

@@ -60,7 +60,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     mixes systems, `systems` has each host's.
     """
     counts: dict[str, Any]
-    """`faults` and `faults_verified` by kind, and `unknown_f`, the ops that the checkers do not parse."""
+    """`faults` and `faults_verified` by kind, and `unknown_f`, the ops that the checkers do not parse.  In a run with
+    changes of membership, `changes` has how many were `decided`, `failed` or stayed `undecided`.
+    """
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """Errors that the servers reported themselves.  They do not affect the verdict."""
     groups: dict[str, group_results.GroupVerdict] = {}
@@ -445,7 +447,8 @@ def build_verdict(
     fast_misses = _fast_misses(history, run, results)
     speed_text = fast_runs.describe(run.speedup, results.values(), fast_misses)
     sentences = summary.append_sentences(sentences, speed_text, damage_text, dispatcher.reported_errors.summary())
-    sentences = summary.append_sentences(sentences, services.describe(facts.end))
+    changes = cluster.members.counts()
+    sentences = summary.append_sentences(sentences, summary.describe_changes(changes), services.describe(facts.end))
     notes = summary.notes(history, cluster, dispatcher.unknown_f)
     return Verdict(
         valid,
@@ -458,6 +461,7 @@ def build_verdict(
             "faults": dict(facts.faults),
             "faults_verified": dict(facts.verified),
             "unknown_f": dict(dispatcher.unknown_f),
+            **({"changes": changes} if changes else {}),
         },
         dispatcher.reported_errors.errors,
         group_results.group_verdicts(by_group, dispatcher.labels),

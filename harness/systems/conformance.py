@@ -26,6 +26,8 @@ from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
 from onethrone.nemesis.faults import KINDS, kind_hint
 from onethrone.nemesis.grudges import SHAPES
+from onethrone.nemesis.kinds.interface import Kind
+from onethrone.nemesis.kinds.members import MemberKind
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
 _REMEDY = "docs/plug-ins.md describes the class that a system needs."
@@ -60,13 +62,18 @@ def user_code(what: str, module: str) -> Iterator[None]:
         raise UsageError(f"{what} failed{place}: {describe_unexpected(error)}") from None
 
 
+def _leaves_gray(kind: Kind) -> bool:
+    removes = isinstance(kind, MemberKind) and kind.removes  # a removed server may go on
+    return kind.effect not in ("down", "paused", "-") or kind.moves or removes
+
+
 def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iterator[Problem]:
     """What keeps the `known_limits` of a plan or a system file from ever matching a fault."""
     for number, limit in enumerate(limits or (), 1):
         at = f"{table}{'.' * bool(table)}known_limits {number}"
         if limit.kind not in KINDS:
             yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{kind_hint(limit.kind)}")
-        elif KINDS[limit.kind].effect in ("down", "paused", "-") and not KINDS[limit.kind].moves:
+        elif not _leaves_gray(KINDS[limit.kind]):
             yield Problem(at, "kind", f"{limit.kind} leaves nothing gray, so no limit can cover it")
         elif KINDS[limit.kind].shaped and limit.shape not in SHAPES:
             yield Problem(at, "shape", f"needs the shape of the {limit.kind}: {', '.join(SHAPES)}")

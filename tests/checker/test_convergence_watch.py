@@ -6,6 +6,7 @@ import pytest
 
 from onethrone.checker.convergence_watch import BOUND, CONVERGED, ConvergenceWatch
 from onethrone.checker.history import encode
+from tests.checker.change_story import FOUR, Changes
 from tests.checker.shared_stories import about, leader_cut_off, led
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
@@ -224,3 +225,20 @@ def test_a_report_waits_for_the_declaration_of_its_group_even_if_that_has_a_late
         watch.feed([story.state(host, role, "broadcast", at=0.99, **fields)])
     watch.catch_up(1_145_000_000)
     assert watch.outcome(2_000_000_000) == CONVERGED
+
+
+@pytest.mark.parametrize(
+    ("listed_at", "outcome", "at"), [(4.0, CONVERGED, 4.0), (50.0, BOUND, 2.1 + 4 / 3 * CONVERGENCE_S)]
+)
+def test_a_wait_lasts_until_a_change_is_decided_or_the_bound(listed_at: float, outcome: str, at: float) -> None:
+    story = Changes()
+    story.join("n4", at=2)
+    story.lists(FOUR, FOUR, at=listed_at)
+    assert ending(story, 2.0) == (outcome, about(at))
+
+
+def test_a_removed_server_that_boots_is_not_waited_for() -> None:
+    story = Changes()
+    story.remove("n1", at=2, remaining="n2 n3")
+    story.started("n1", at=2.3)
+    assert ending(story, 2.0) == (CONVERGED, about(2.1 + DETECTED_S))

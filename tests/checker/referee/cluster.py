@@ -533,7 +533,8 @@ class Snapshot:
 
     @property
     def is_faulted(self) -> bool:
-        return self.verified.conditions is None
+        is_changing = self.roles.settled != set(self.roles.voters)
+        return self.verified.conditions is None and (bool(self.faults.verified) or not is_changing)
 
     def gray_faults(self) -> set[str]:
         """The faults on the voters that can still talk with a healthy majority, or on the links between them."""
