@@ -42,7 +42,8 @@ The rules:
 14. Faults of names have rounds of their own (`nemesis.name_rounds`): one before every third burst, from the second on;
     before each, if there are few other kinds.  The other rounds are drawn as without them.
 15. Changes of membership have rounds of their own, too (`nemesis.member_rounds`): one before every second burst,
-    from the second on; before each, if there are few other kinds.  The other rounds are drawn as without them.
+    from the second on, and the other rounds are drawn as without them.  With few other kinds, two come before each
+    burst, and they get the time of rules 6 and 8.
 
 Example: `draw(7, 5)` is a minute for five servers.  Our own server gets through about six bursts and 13 held faults.
 """
@@ -292,7 +293,8 @@ def draw(
     majority_s, full_s = round(GAP * detect_s, 3), round(DETECTED * detect_s, 3)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
-    rounds = _rounds(rng, usable, _singles(seed, servers, usable, duration_s, pace), pace)
+    is_about_changes = bool(changing.kinds) and len(allowed) <= FEW_KINDS
+    rounds = _rounds(rng, usable, [] if is_about_changes else _singles(seed, servers, usable, duration_s, pace), pace)
     if variety.triggers and variety.events:
         rounds = _with_triggers(random.Random(f"triggers {seed} {servers}"), rounds, pace, variety)
     if allowed != usable:
@@ -300,7 +302,7 @@ def draw(
     if variety.prefer:
         rounds = _with_aimed(random.Random(f"aimed {seed} {servers}"), rounds, allowed, detect_s, variety)
     if changing.kinds:
-        rounds = _with_changes(rounds, changing, len(allowed) <= FEW_KINDS, GAP * detect_s)
+        rounds = _with_changes(rounds, changing, is_about_changes, GAP * detect_s)
     placed, storm_end_s = place(rounds, duration_s - rest_s)
     faults = _with_lasting(random.Random(f"lasting {seed} {servers}"), placed, detect_s, variety.lasting)
     faults += starting_at(storm_end_s, last)
@@ -527,10 +529,10 @@ def _with_changes(rounds: Iterator[Round], changing: MemberRounds, is_asked: boo
             f"no {' or '.join(changing.kinds)} can be drawn: a storm keeps {VOTERS_MIN} voters, and a new server "
             "needs a spare host; use more hosts, or draw other kinds"
         )
-    turns = itertools.cycle((True,) if is_asked else (False, True))
+    turns = itertools.cycle((2,) if is_asked else (0, 1))
     for round_ in rounds:
-        if round_.burst and next(turns) and (faults := changing.next()):
-            yield Round(faults, gap_s, alone=True)
+        drawn = (changing.next() for _ in range(next(turns) if round_.burst else 0))
+        yield from (Round(faults, gap_s, alone=True) for faults in drawn if faults)
         yield round_
 
 
