@@ -28,6 +28,8 @@ LOG = logging.getLogger(__name__)
 
 PERIOD_S = 0.25
 """Seconds between an answer and the next request to the same server."""
+SLOW_PERIOD_S = 1.0
+"""After a slower answer, the pause is as long as that took, up to this many seconds: commands cost CPU time."""
 JOIN_S = 8.0
 """Maximum seconds to wait at the end for the requests that are under way."""
 
@@ -92,7 +94,9 @@ class MemberPolls:
             return may_be_member and (bool(membership.undecided) or listed != membership.members)
 
     def _watch(self, host: str) -> None:
-        while not self._stopped.wait(PERIOD_S):
+        took_s = 0.0
+        while not self._stopped.wait(max(PERIOD_S, min(took_s, SLOW_PERIOD_S))):
+            began = time.monotonic()
             try:
                 if self._is_due(host):
                     self._poll(host)
@@ -100,6 +104,7 @@ class MemberPolls:
                 if (problem := str(error) or type(error).__name__) != self.problems.get(host):
                     self.problems[host] = problem
                     LOG.info("%s: no list of members: %s", host, problem)
+            took_s = time.monotonic() - began
 
     def _poll(self, host: str) -> None:
         round_ = self._round(host)

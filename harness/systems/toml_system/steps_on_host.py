@@ -49,6 +49,8 @@ TAIL_BYTES = 1 << 20
 """How much of a file is searched for the last words of a command."""
 NOT_RUN = (126, 127)
 """The shell's exit codes for a command that it cannot find or execute."""
+REASON_MAX = 150
+"""Maximum number of characters that `run` quotes.  A progress line has room for them, and the reason comes last."""
 REFUSED = 3
 """As in `harness.systems.members`."""
 
@@ -182,6 +184,7 @@ def run(commands: Commands, within_s: float, command: str) -> None:
     if not commands.server_runs():
         raise Refused("the server is not running")
     last = attempt(commands, command, time.monotonic() + within_s)
+    last = last._replace(quoted=last.quoted[-REASON_MAX:])
     if last.code == REFUSED:
         raise Refused(last.quoted or "refused")
     if last.code != 0:
