@@ -119,7 +119,7 @@ class LiveFaults:
             raise UsageError("\n".join(together))
 
     def check_change(self, fault: Fault, view: ClusterView) -> None:
-        """Raises UsageError if the fault changes the members, and the host for that is missing or has the wrong role."""
+        """Raises UsageError for a change of members whose host is missing, or has the wrong role."""
         if not isinstance(kind := KINDS[fault.kind], MemberKind):
             return
         if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
