@@ -116,7 +116,8 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
 def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
     spec = host_spec(plan.hosts)
     if spec.provisioned:
-        yield f"{spec.text} is made on this machine, and removed at the end."
+        spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
+        yield f"{spec.text} is made on this machine{spares}, and removed at the end."
     for service in () if plan.attach.enabled else system.profile().services:
         what = f"the image {service.container.image}" if service.container else _one_line(service.argv)
         yield f"One more host runs the service {service.startup.name}, which no fault hits: {what}"
@@ -132,6 +133,8 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         elif plan.attach.enabled:
             yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
+            if name in ensemble.spares:
+                yield "  is a spare: does the following only when its server joins, with the members of that time"
             yield from _describe_server(system, name, first=name == spec.names[0])
         if name in plan.nemesis.never:
             yield "  no fault does anything here (--never)"

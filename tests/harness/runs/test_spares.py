@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+import onethrone
+from onethrone.checker.history import read
 from onethrone.checker.schema import Reconfigure
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as campaigns
@@ -84,6 +86,7 @@ def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_ex
     options = {"kinds": "replace-member,kill", "time_limit_s": 600}
     in_lab, on_own = (planned(resources, hosts=hosts, **options) for hosts in ("lab:3", "a,b,c,d"))
     assert dry_run(in_lab).schedule.spares == in_lab.hosts.spares
+    assert "n4:" in dry_run(in_lab).text.partition("is a spare")[0]
     assert len(all_hosts(in_lab)) > len(all_hosts(on_own))
     assert (host_names(on_own), dry_run(on_own).schedule.spares) == (("a", "b", "c"), 1)
 
@@ -160,3 +163,25 @@ def test_only_members_count_against_max_down() -> None:
     scheduler = NemesisScheduler(schedule, limits)
     starts = [scheduler.on_due(entry, VIEW)[-1] for entry in scheduler.timeline() if entry.step == "start"]
     assert [type(command).__name__ for command in starts] == ["Dispatch", "Dispatch", "RecordOp"]
+
+
+@pytest.mark.lab
+@pytest.mark.members
+@pytest.mark.timeout(600)
+def test_faults_outlast_a_server_and_reach_a_spare_and_an_unused_spare_runs_nothing(tmp_path: Path) -> None:
+    schedule: list[dict[str, Any]] = [
+        {"kind": "disk-slow", "delay_ms": 20, "targets": "n2", "at": 1, "for": 12},
+        {"kind": "clock", "change": "jump", "offset_ms": 50, "targets": "n2, spare", "at": 1, "for": 12},
+        {"kind": "replace-member", "targets": "n2", "onto": "same", "at": 5},
+        {"kind": "partition", "targets": "spare", "for": 3},
+        {"kind": "replace-member", "targets": "n1", "with": "f4"},
+        {"kind": "kill", "targets": "all", "for": 1},
+    ]
+    run = onethrone.run("etcd", hosts="lab:3", spares=2, schedule=schedule, results=tmp_path)
+    assert run.valid is True, run.summary
+    ops = list(read(run.folder))
+    *_, kill = (op for op in ops if op.f == "kill")
+    assert kill.value["hosts"] == ["n2", "n3", "n4"]
+    assert {op.process for op in ops if op.f == "started"} == {"n1", "n2", "n3", "n4"}
+    assert {op.server for op in ops[kill.index :] if op.server} == {"n2", "n3", "n4"}
+    assert not any(op.server == "n5" for op in ops)
