@@ -173,7 +173,9 @@ class Session(socketserver.StreamRequestHandler):
 
     def respond(self, operation: str, value: Any) -> Dict[str, Any]:
         if operation == "members":
-            return {"done": [node.id for node in (self.registers.selfNode, *self.registers.otherNodes)]}
+            status = self.registers.getStatus()  # releases before 0.3.8 have no `otherNodes`
+            partners = [key.partition("_server_")[2] for key in status if key.startswith("partner_node_status_")]
+            return {"done": [status["self"].id, *partners]}
         if operation in ("add", "remove"):
             return self.change_members(operation, value)
         if operation == "read":
