@@ -197,6 +197,20 @@ def test_the_schedule_asks_a_leader_to_step_down_only_if_it_can() -> None:
         assert [fault.kind for fault in schedule.faults] == kinds
 
 
+@pytest.mark.parametrize(
+    ("keys", "has_spares", "replacements"),
+    [
+        ("", False, ["voter same"]),
+        ("same_host = false", False, []),
+        ("add_learner = 'x'\npromote = 'x'", True, ["voter spare", "learner spare"]),
+    ],
+)
+def test_the_schedule_tries_each_way_to_join(keys: str, has_spares: bool, replacements: list[str]) -> None:
+    system = thing(f"{THING}\n[membership]\nlist = 'x'\nadd = 'x'\nremove = 'x {{member_id}}'\n{keys}")
+    schedule = schedules.parse(smoke_run.schedule_for(system, HOSTS, has_spares=has_spares).to_json())
+    assert [f"{fault.params['join']} {fault.params['onto']}" for fault in schedule.faults[3:]] == replacements
+
+
 def problems_of(findings: Iterable[Finding]) -> list[str]:
     return [finding.code for finding in findings if finding.level == "problem"]
 
@@ -244,6 +258,22 @@ def test_a_request_to_step_down_is_checked_by_its_effect(outcome: Any, role: str
         Op(4, 0, "n1", "info", "state", {"role": role, "epoch": 3}),
     ]
     assert [finding.code for finding in smoke_run.check_commands(ops, thing())] == [code]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "codes", "members"),
+    [("ok", ["change-works", "list-works"], ["n1", "n2"]), ("info", ["change-fails", "list-fails"], ["n1"])],
+)
+def test_a_change_of_members_is_checked_by_the_lists(outcome: Any, codes: list[str], members: list[str]) -> None:
+    step = {"change": "f4.1", "action": "add-voter", "host": "n2"}
+    ops = [
+        Op(0, 0, "controller", "info", "run", {"ensemble": {"n1": {"sid": 1}, "n2": {"sid": 2, "role": "spare"}}}),
+        Op(1, 0, "controller", "invoke", "reconfigure", step),
+        *([Op(2, 0, "n1", "info", "members", {"voters": members})] if outcome == "ok" else []),
+        Op(3, 0, "controller", outcome, "reconfigure", step),
+    ]
+    assert [finding.code for finding in smoke_run.check_commands(ops, thing())] == codes
+    assert smoke_run.last_members(ops) == members
 
 
 def test_each_promise_is_judged_or_says_why_not() -> None:

@@ -38,6 +38,13 @@ def test_an_observer_is_promoted_and_replaces_the_leader_of_zookeeper(tmp_path: 
     assert steps == [("ok", "add-learner"), ("ok", "promote"), ("ok", "remove")]
 
 
+@pytest.mark.system
+def test_the_server_that_made_an_ovsdb_cluster_joins_it_again_with_empty_data(tmp_path: Path) -> None:
+    schedule = tmp_path / "schedule.toml"
+    schedule.write_text('fault = [{ kind = "replace-member", targets = "n1", onto = "same" }]')
+    assert steps_of_valid_run("ovsdb", schedule, 1, tmp_path / "results") == [("ok", "remove"), ("ok", "add-voter")]
+
+
 @pytest.mark.members
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize(("name", "count"), [("grow-and-shrink", 2), ("replace-all", 3)])

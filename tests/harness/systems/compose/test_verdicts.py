@@ -136,6 +136,28 @@ def test_a_member_that_is_slow_to_start_is_a_member(served: Registry) -> None:
     assert members() == ["db1", "db2", "db3", "db4", "db5"]
 
 
+MEMBERSHIP = """
+compose = "compose.yaml"
+[membership]
+list = "etcdctl member list | cut -d, -f4"
+add = "etcdctl member add db{member_sid} --peer-urls http://db{member_sid}:2380"
+remove = "etcdctl member remove $(etcdctl member list | grep //db{member_sid}: | cut -d, -f1)"
+starts_first = false
+"""
+
+
+@pytest.mark.compose
+def test_a_member_is_replaced_on_its_own_host_if_a_system_file_has_the_commands(served: Registry) -> None:
+    joins = "etcdctl --endpoints db1:2379 member list && export ETCD_INITIAL_CLUSTER_STATE=existing; exec etcd"
+    etcd_behind_shells(served, "exec etcd", "exec etcd", joins)
+    Path("db.toml").write_text(MEMBERSHIP)
+    schedule = 'fault = [{ kind = "replace-member", targets = "n3", onto = "same" }]'
+    assert "does not say how its members change" in run(schedule).stderr
+    assert "no service for a server that joins" in run(schedule.replace("same", "spare"), "db.toml").stderr
+    assert_valid_unless_starved(run(schedule, "db.toml"), RESULTS)
+    assert [op.type for op in read(latest_run(RESULTS)) if op.f == "reconfigure"] == ["invoke", "ok"] * 2
+
+
 @pytest.mark.compose
 def test_a_loop_in_the_entrypoint_hides_no_crash(served: Registry) -> None:
     etcd_behind_shells(served, "exec etcd", "exec etcd", "etcd & sleep 20; kill -9 $$!; wait; etcd")
