@@ -238,7 +238,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     "bad-one-server-never-joins": (
         onethrone.checker.intervals.RoleIntervals,
         "may_have_converged",
-        lambda _, members, since, until: [(since, 0, FOREVER, None)],
+        lambda _, members, since, until, exempt: [(since, 0, FOREVER, None)],
     ),
     "bad-throne-empties-without-a-fault": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-leader-without-quorum-stays": (
