@@ -209,7 +209,7 @@ class Service:
 def is_excused(case: Case, window: Span, expiry: float, time: Interval, bound: float) -> bool:
     """Whether it is beside something gray, and within a known limit or from before those."""
     return bool(window.gray or window.lingering) and (
-        not (case.ensemble.has_sizes or window.lingering)
+        bool(window.gray and not case.ensemble.has_sizes)
         or is_known_limit(case, window, expiry, time[1], case.grown(bound, window.hosts, time))
     )
 

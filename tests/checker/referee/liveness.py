@@ -474,7 +474,7 @@ def gray_failures(case: Case) -> str:
     standing = [
         expiry
         for span, expiry, time in waits
-        if span.lingering or not is_old
+        if not (span.gray and is_old)
         if not is_known_limit(case, span, expiry, time[1], case.grown(bound, span.hosts, time))
     ]
     withdrawn = any(case.after_a_lost_sync(time) or case.after_a_contradiction(time) for time in ran_out)

@@ -116,14 +116,16 @@ class Account:
         greatest = list(accumulate((op["time"] for op in case.sorted), max))
         after = list(zip(greatest, case.sorted, case.snapshots, strict=True))
         stops = [
-            time
-            for time, op, snapshot in after
+            n
+            for n, (_, op, snapshot) in enumerate(after)
             if op["f"] == "stopped" and op["process"] != "nemesis" and snapshot.phase == "end"
             if not snapshot.ensemble.are_quorum(
                 voter for voter in snapshot.roles.voters if not does_not_run(case.ensemble, snapshot.runs, voter)
             )
         ]
-        self.end = min([greatest[-1], *stops])
+        self.over = min([len(after), *stops])
+        """The place of the op that ends the account."""
+        self.end = greatest[min(self.over, len(after) - 1)]
         runs = [time for time, _, snapshot in after if any(snapshot.runs[voter] for voter in snapshot.roles.voters)]
         creations = [
             op["time"]
@@ -209,7 +211,7 @@ class Account:
         ]
         for first, over in spans(list(zip(leaderless, members, strict=True))):
             if leaderless[first]:
-                places = [n for n in range(first, len(snapshots) if over is None else over) if self.states[n] != "led"]
+                places = [n for n in range(first, min(self.over, over or self.over)) if self.states[n] != "led"]
                 due = {n: snapshots[n].conditions or snapshots[n].verified.conditions for n in places}
                 hosts = {host for n, one in due.items() for host in (one.members if one else snapshots[n].roles.voters)}
                 is_gray = any(one.is_for_gray_failures for n in places if (one := snapshots[n].conditions))
