@@ -8,6 +8,7 @@ after a random silence of up to `raft_max_timeout_s`, if it is connected to anyb
 a quorum gives up after `leader_fallback_s`.
 
 Members change as the library's wiki says ("Dynamic membership change"): a server is added first, and then started.
+So a replacement removes first.  Otherwise a dead server and one that has not started would be two of four voters.
 """
 
 from __future__ import annotations
@@ -161,7 +162,11 @@ class PySyncObj:
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
             membership=Reconfiguration(
-                self._members, self._change, starts_first=False, enabled=self._ensemble.changes_members
+                self._members,
+                self._change,
+                starts_first=False,
+                replacement="remove-first",
+                enabled=self._ensemble.changes_members,
             ),
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )
