@@ -63,11 +63,13 @@ class Changes(NamedTuple):
         spares: The number of spare hosts.
         same_host: Whether a server can join on the host of a removed one.
         settle_s: Seconds after a fault or a change for which the system refuses the next change.
+        removes_leader: Whether the leader can be removed, if need be after it has stepped down.
     """
 
     spares: int = SPARES
     same_host: bool = True
     settle_s: float = 0.0
+    removes_leader: bool = True
 
 
 def spares_for(kinds: Collection[str]) -> int:
@@ -140,7 +142,7 @@ class MemberRounds:
         return self._leaver(), {"removed": self._rng.choice(FATES), MIN_VOTERS: VOTERS_MIN}
 
     def _leaver(self) -> str:
-        return self._rng.choice(("leader", "follower"))
+        return self._rng.choice(("leader", "follower")) if self._changes.removes_leader else "follower"
 
     def _partner(self, change: Fault) -> Fault:
         """A fault of the leader, of a follower, or of a server that joins or leaves."""

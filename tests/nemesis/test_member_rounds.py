@@ -50,6 +50,11 @@ def test_a_fault_strikes_at_each_change_once_the_system_accepts_changes() -> Non
     assert victims == {"leader", "follower", "@own", "@own.1", "@own.2"}
 
 
+def test_a_leader_that_cannot_be_removed_is_not_drawn() -> None:
+    assert "leader" not in {fault.targets for fault in changes_of(drawn(1, changes=Changes(removes_leader=False)))}
+    assert "leader" in {fault.targets for fault in changes_of(drawn(1))}
+
+
 def test_a_drawn_removal_is_skipped_if_an_earlier_addition_has_failed() -> None:
     removal = next(fault for fault in drawn(1).faults if fault.kind == REMOVE)
     three, four = (ClusterView(("n1", "n2", "n3", "n4")[:count], leader="n1") for count in (3, 4))

@@ -18,7 +18,7 @@ from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.systems.interface import Profile, System
+from onethrone.harness.systems.interface import Profile, ServerSpec, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import Changes
@@ -47,7 +47,7 @@ class ServerRules:
     ) -> Schedule:
         """Any server may be the leader, so a kind is drawn only if every host can do it."""
         system, profile = self._system, self._profile
-        spares, rules = plan.hosts.spares or 0, system.server(next(iter(capabilities))).membership
+        spares = plan.hosts.spares or 0
         return generator.draw(
             run,
             time_limit_s(plan, system),
@@ -62,7 +62,7 @@ class ServerRules:
                 triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system)), prefer=plan.nemesis.prefer or ()
             ),
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
-            changes=Changes(spares, rules.same_host, rules.settle_s) if rules else Changes(),
+            changes=_possible_changes(system.server(next(iter(capabilities))), spares),
         )
 
     def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
@@ -105,6 +105,12 @@ class ServerRules:
 
     def describe_end(self, monitor: ClusterMonitor) -> str:
         return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else ""
+
+
+def _possible_changes(server: ServerSpec, spares: int) -> Changes:
+    if (rules := server.membership) is None:
+        return Changes()
+    return Changes(spares, rules.same_host, rules.settle_s, rules.removes_leader or bool(server.step_down))
 
 
 class ServerWatch:
