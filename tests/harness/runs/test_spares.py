@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -40,7 +40,7 @@ def resources() -> Iterator[contextlib.ExitStack]:
 
 
 def planned(resources: contextlib.ExitStack, **options: Any) -> Plan:
-    return plan_of(Options(system="etcd", seed=1) | options, resources, dry_run=True)[0]  # type: ignore[operator]
+    return plan_of(cast(Options, {"system": "etcd", "seed": 1} | options), resources, dry_run=True)[0]
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_the_monitor_follows_the_members(tmp_path: Path) -> None:
 
         add = Reconfigure("f1.1", "add-learner", "n4", empty=True)
         monitor.note_change("invoke", add)
-        assert (monitor.view().servers, monitor.view().observers, monitor.absent()) == (hosts, {"n4"}, {"n4"})
+        assert (monitor.view().servers, {*monitor.view().observers}, monitor.absent()) == (hosts, {"n4"}, {"n4"})
         monitor.note_change("fail", add)
         assert (monitor.view().servers, monitor.view().spares, monitor.converged(hosts)) == (hosts[:3], (), True)
 

@@ -259,7 +259,8 @@ def test_clients_and_final_reads_follow_the_members(tmp_path: Path) -> None:
         return {op.server for op in list(read(path))[since:]}
 
     with Writer(path) as history:
-        clients, connect = Kept(), lambda *_: None
+        clients = Kept()
+        connect: Any = None
         work = Workload(
             ["n1", "n2"], clients, connect, history, time.monotonic_ns, rate_per_s=500, is_member=members.__contains__
         )
