@@ -19,6 +19,7 @@ from onethrone.harness.experiments.failover.metrics import (
     sample,
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
+from onethrone.harness.experiments.failover.schedules import REPLACEMENTS
 from onethrone.harness.report.standalone_page import StandalonePage
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
@@ -58,7 +59,8 @@ def headline(failover: Failover) -> str:
 
 
 def _slowest(failover: Failover) -> str:
-    main = [(row, *row.distributions[0]) for row in failover.rows]
+    place = int(set(failover.faults) <= set(REPLACEMENTS))  # these are about the time without writes
+    main = [(row, *row.distributions[place]) for row in failover.rows]
     medians = [(times.median_ms, row.system, row.fault, metric) for row, metric, times in main if times]
     if not medians:
         return f"No time {NAMES[main[0][1] if main else 'without_leader']} could be measured"
@@ -169,6 +171,8 @@ def _right_edge(failover: Failover) -> float:
 
 def _describe_fault(fault: str) -> str:
     """What the fault does, from the code that does it."""
+    if fault in REPLACEMENTS:
+        return REPLACEMENTS[fault]
     description = SHAPES[fault].__doc__ if fault in SHAPES else KINDS[fault].doc
     return (description or "").partition("\n")[0]
 
