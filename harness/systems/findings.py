@@ -8,7 +8,7 @@ With a lease, the bug is in a library of the candidates.  Nearly every such bug 
 says which fault came before it, and when the old candidate stopped.
 
 >>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
-[('0.3.16',)]
+[('0.3.16',), ('0.3.8',)]
 """
 
 from __future__ import annotations
@@ -103,6 +103,12 @@ def _codes(verdict: Verdict) -> set[str]:
 
 def _forgets_term(verdict: Verdict, timeline: Timeline) -> bool:
     return "epoch-decreased" in _codes(verdict)
+
+
+def _counts_itself(verdict: Verdict, timeline: Timeline) -> bool:
+    """A server has joined, and a majority has not elected a leader."""
+    voters = timeline.voters_at(timeline.now)
+    return "convergence" in verdict.broken and not set(voters) <= set(timeline.voters_at(0))
 
 
 def _forgets_votes(verdict: Verdict, timeline: Timeline) -> bool:
@@ -248,6 +254,13 @@ FINDINGS = (
         "https://github.com/nats-io/nats-server/pull/7698",
     ),
     Finding("pysyncobj", "A library forgets its term, and loses acknowledged values", _forgets_term, ("0.3.16",)),
+    Finding(
+        "pysyncobj",
+        "A server that joins counts itself twice",
+        _counts_itself,
+        ("0.3.8",),
+        "https://github.com/bakwc/PySyncObj/pull/131",
+    ),
     Finding(
         "kubernetes",
         "A refused request ends the election, but not the work",

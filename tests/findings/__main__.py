@@ -54,6 +54,11 @@ def forgets_term(verdict: Verdict) -> bool:
     return {"epochs", "durability"} <= set(verdict.broken)
 
 
+def counts_itself(verdict: Verdict) -> bool:
+    """Two of three members were healthy, and elected no leader."""
+    return "convergence" in verdict.broken
+
+
 def overlap(verdict: Verdict) -> bool:
     """Two candidates acted at once, and no pause or clock explains it."""
     return "mutual-exclusion" in verdict.broken
@@ -75,6 +80,7 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "stale-zxid": stale_zxid,
     "forgets-term": forgets_term,
     "stale-voter": forgets_term,
+    "counts-itself": counts_itself,
     "nats-votes": nats_votes,
     "nats-two-leaders": nats_two_leaders,
     "kubernetes-cut": overlap,

@@ -43,6 +43,7 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
+from onethrone.harness.systems.program_cache import version_key
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
 from onethrone.harness.systems.timeouts import Timeout
@@ -166,6 +167,7 @@ class PySyncObj:
                 self._change,
                 starts_first=False,
                 replacement="remove-first",
+                removes_leader=version_key(self._settings.version) >= version_key("0.3.16"),  # it hands over first
                 enabled=self._ensemble.changes_members,
             ),
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
