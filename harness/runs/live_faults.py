@@ -25,7 +25,7 @@ from onethrone.nemesis.kinds.members import MemberKind
 from onethrone.nemesis.kinds.new_address import LATE_S
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
-from onethrone.nemesis.targets import REPORTER, TARGETS, ClusterView
+from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
 
 UNANNOUNCED = "it has to be prepared before the servers start"
 WORDS = tuple(word for word in TARGETS if word != REPORTER)
@@ -118,9 +118,12 @@ class LiveFaults:
         if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}, self.capabilities.values()):
             raise UsageError("\n".join(together))
 
-    def check_change(self, fault: Fault, view: ClusterView) -> None:
-        """Raises UsageError for a change of members whose host is missing, or has the wrong role."""
+    def check_members(self, fault: Fault, view: ClusterView) -> None:
+        """Raises UsageError if the fault is impossible with the members of this instant."""
         if not isinstance(kind := KINDS[fault.kind], MemberKind):
+            names = target_lists.names(fault.targets) if kind.effect in ("down", "paused") else ()
+            if any(name == SPARE or target_lists.host_of(name) in view.spares for name in names):
+                raise UsageError("a spare host has no server yet", where=fault.kind, remedy="Add it first.")
             return
         if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
             remedy = "Give spares= when you create the cluster; spares=0 is enough to remove servers."

@@ -326,7 +326,7 @@ class LiveNemesis(NemesisDriver):
             view = self._view()
             fault = replace(request, id=f"f{self._requests + 1}", for_s=request.for_s or DURATION_MAX_S)
             protected = frozenset(self._live_faults.plan.nemesis.never)
-            self._live_faults.check_change(fault, view)
+            self._live_faults.check_members(fault, view)
             resolved = self._recording.resolve(fault, replace(view, protected=protected))
             self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
             if not resolved.hosts:

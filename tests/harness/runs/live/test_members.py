@@ -18,6 +18,8 @@ def test_the_leader_is_replaced_and_the_schedule_repeats_that(tmp_path: Path) ->
         assert (cluster.members(), cluster.status()["n4"].role) == (["n1", "n2", "n3"], "spare")
         with pytest.raises(UsageError, match="n4 is not a member"):
             cluster.remove_member("n4")
+        with pytest.raises(UsageError, match="no server yet"):
+            cluster.kill("n4")
         assert cluster.replace_member("leader") == "n4"
         [old] = set(cluster.hosts) - set(cluster.members())
         assert cluster.status()[old].role == "removed"
