@@ -333,7 +333,9 @@ class Convergence:
     def _shorten_closed_windows(self, op: Op) -> None:
         """Handles an op that may have happened before those that are sorted ahead of it."""
         cluster, host = self.cluster, str(op.process)
-        if op.f in ("stored", "recovered", "members") or host not in cluster.voters:  # no other clock has a part in it
+        if op.f in ("stored", "recovered", "members"):
+            return
+        if host not in cluster.voters and host not in cluster.members.all_voters:  # no other clock has a part in it
             return
         if cluster.now - op.earliest > SETTLED_NS:
             self.imprecise_op = op.index

@@ -42,6 +42,16 @@ def test_the_checkers_judge_random_histories_as_the_referee_does(part: int, tmp_
         assert min(counts[name, label] for label in (VALID, INVALID)) > 0, table(counts)
 
 
+@pytest.mark.parametrize(
+    "seeds", [range(40), pytest.param(range(40, 340), marks=pytest.mark.slow)], ids=["few", "more"]
+)
+def test_the_checkers_judge_changes_of_membership_as_the_referee_does(seeds: range) -> None:
+    counts, disagreements = compare_seeds(seeds, "members")
+    assert disagreements == []
+    for name in ("convergence", "gray-failures", "no-crash"):
+        assert min(counts[name, label] for label in (VALID, INVALID, UNKNOWN)) > 0, table(counts)
+
+
 def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

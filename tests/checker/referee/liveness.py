@@ -524,11 +524,15 @@ def convergence(case: Case) -> str:
 
 
 def is_too_imprecise(case: Case) -> bool:
-    """Whether a report of a voter may be of over two minutes before the time of an op that counts before it."""
+    """Whether a report of a voter, or a former one, may be of over two minutes before the time of an op that counts before it."""
     greatest, reports = float("-inf"), (*REPORTS, "healed", "starved")
     for op, snapshot in zip(case.sorted, case.snapshots, strict=True):
         greatest = max(greatest, op["time"])
-        if op["f"] in reports and op["process"] in snapshot.roles.voters and earliest(op) < greatest - WINDOW_NS:
+        if (
+            op["f"] in reports
+            and (op["process"], "voter") in snapshot.members.ever
+            and earliest(op) < greatest - WINDOW_NS
+        ):
             return True
     return False
 

@@ -22,7 +22,7 @@ def judged(folder: Path, bug: str, code: int) -> Verdict:
 
 
 def test_without_the_bug_both_changes_are_decided_and_the_run_is_valid(tmp_path: Path) -> None:
-    assert judged(tmp_path, "none", 0).counts.changes == {"decided": 2}
+    assert judged(tmp_path, "none", 0).counts["changes"]["decided"] == 2
 
 
 def test_with_the_bug_each_majority_elects_a_leader_of_the_same_term(tmp_path: Path) -> None:
@@ -30,4 +30,4 @@ def test_with_the_bug_each_majority_elects_a_leader_of_the_same_term(tmp_path: P
     assert {violation.code for result in verdict.results if result.judged for violation in result.violations} == {
         "two-leaders"
     }
-    assert verdict.counts.changes == {"undecided": 2}
+    assert verdict.counts["changes"]["undecided"] == 2
