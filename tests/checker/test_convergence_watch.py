@@ -242,3 +242,14 @@ def test_a_removed_server_that_boots_is_not_waited_for() -> None:
     story.remove("n1", at=2, remaining="n2 n3")
     story.started("n1", at=2.3)
     assert ending(story, 2.0) == (CONVERGED, about(2.1 + DETECTED_S))
+
+
+def test_a_change_of_members_that_is_refused_holds_no_fault_beyond_the_bound() -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0)
+    story.stopped("n1", at=1.01)
+    story.add("nemesis", "invoke", "remove-member", {"fault": "f2", "step": "start", "hosts": [], "effects": []}, at=2)
+    story.add(
+        "controller", "invoke", "reconfigure", {"change": "c", "action": "remove", "host": "n1", "fault": "f2"}, at=2
+    )
+    assert ending(story, 2.0) == (BOUND, about(2.0 + 4 / 3 * CONVERGENCE_S))
