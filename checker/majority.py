@@ -122,7 +122,8 @@ class GroupHealth:
             up = with_state | self.crashed | maybe_restarted
             offline = effects.downs & ~up | effects.paused(verified)
             self.verified = voter_set.conditions(explaining, offline, up & ~effects.unhealthy(explaining), recovering)
-        self.faulted = not self.verified.connected and (verified != 0 or voter_set.settled == voter_set.voters)
+        has_cause = bool(verified or possible & fault_state.stopped) or voter_set.settled == voter_set.voters
+        self.faulted = not self.verified.connected and has_cause
         """Whether verified faults and booting servers explain why there is no healthy majority.  A change of members
         explains nothing by itself."""
         self.quorate: dict[tuple[str, int], bool] = {}

@@ -109,6 +109,21 @@ def test_a_change_alone_explains_no_outage(is_cut: bool, expected: str, tmp_path
     assert story.answer(tmp_path, "n3 n4") == expected
 
 
+def test_a_server_that_a_procedure_has_stopped_explains_an_outage_before_that_is_over(tmp_path: Path) -> None:
+    story = Changes()
+    value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"down": ["n1"]}]}
+    story.add("nemesis", "invoke", "replace-member", value, at=2)
+    story.exits("n1", at=2.1, asked="stop")
+    story.step("add-voter", "n4", at=2.2, empty=True)
+    story.look("n2 n3", at=3)
+    story.start_empty("n4", at=19)
+    story.elect("n3", epoch=2, at=20, voters="n2 n3 n4")
+    story.remove("n1", at=21, remaining="n2 n3 n4")
+    story.add("nemesis", "ok", "replace-member", value | {"evidence": {"n1": {"pid": 1}}}, at=22)
+    story.add("nemesis", "ok", "replace-member", value | {"step": "stop"}, at=23)
+    assert story.answer(tmp_path, "n2 n3 n4") == "valid"
+
+
 @pytest.mark.parametrize(("server", "codes"), [("n2", ["not-serving"]), ("n1", [])])
 def test_a_server_that_may_have_been_removed_may_refuse_writes(server: str, codes: list[str], tmp_path: Path) -> None:
     story = Changes()
@@ -159,4 +174,5 @@ def test_the_work_for_undecided_changes_grows_only_linearly(tmp_path: Path) -> N
             assert check(path).counts["changes"]["undecided"] == changes
         return int(pstats.Stats(profile).total_calls)  # type: ignore[attr-defined]
 
-    assert calls(80) < 5 * calls(20)
+    _, few, more, most = map(calls, (1, 20, 35, 50))  # the first fills the caches
+    assert most - more < 1.1 * (more - few)

@@ -534,7 +534,8 @@ class Snapshot:
     @property
     def is_faulted(self) -> bool:
         is_changing = self.roles.settled != set(self.roles.voters)
-        return self.verified.conditions is None and (bool(self.faults.verified) or not is_changing)
+        is_stopped = any(runs is False and ("down", host) in self.faults.possible for host, runs in self.runs.items())
+        return self.verified.conditions is None and (bool(self.faults.verified) or is_stopped or not is_changing)
 
     def gray_faults(self) -> set[str]:
         """The faults on the voters that can still talk with a healthy majority, or on the links between them."""
