@@ -247,13 +247,14 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
         seed, 3, 30.0, variety=Variety(triggers=data.draw(st.sampled_from((0.0, 0.7))), events=("elected",))
     )
     scheduler = NemesisScheduler(schedule)
-    under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn] = []
+    under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter] = []
     open_: dict[str, RecordOp] = {}
     happened: set[str] = set()
     undone: set[str] = set()
 
     def take(commands: Commands) -> None:
         for command in commands:
+            assert not isinstance(command, AwaitTurn)
             if not isinstance(command, RecordOp):
                 if isinstance(command, Dispatch):
                     assert command.resolved.fault.id in open_, "it is sent, and is not in the history"
