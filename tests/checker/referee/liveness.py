@@ -524,7 +524,7 @@ def convergence(case: Case) -> str:
 
 
 def is_too_imprecise(case: Case) -> bool:
-    """Whether a report of a voter, or a former one, may be of over two minutes before the time of an op that counts before it."""
+    """Whether a report of a voter, or a former one, may be over two minutes older than an op sorted before it."""
     greatest, reports = float("-inf"), (*REPORTS, "healed", "starved")
     for op, snapshot in zip(case.sorted, case.snapshots, strict=True):
         greatest = max(greatest, op["time"])
