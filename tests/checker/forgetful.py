@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.checker.random_histories import RandomHistory, random_history
+from tests.checker.random_outages import RandomOutages
 from tests.checker.story import Story, cut
 
 
@@ -105,9 +106,9 @@ def elected_by_a_wiped_server(n: int = 3, voters: str = "n2 n3", **run: Any) -> 
     return story
 
 
-def random_history_with_data_faults(seed: int) -> RandomHistory:
+def random_history_with_data_faults(seed: int, kind: type[RandomOutages] = RandomOutages) -> RandomHistory:
     """A random history in which most faults that take servers down also wipe them, and some exits are repaired."""
-    history, rng = random_history(seed), random.Random(f"{seed} data")
+    history, rng = random_history(seed, kind), random.Random(f"{seed} data")
     wipes: dict[str, bool] = {}
     wiped: set[str] = set()
     ops = []

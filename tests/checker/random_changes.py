@@ -9,8 +9,7 @@ from tests.checker.random_reports import SECOND, Value
 
 # As in anomalies.py: what may go wrong, and in how many of the histories.
 ANOMALIES = {
-    "step-answer": 0.4,  # `info` or `fail` for an answer, or none
-    "failed-step-happens": 0.1,
+    "step-answer": 0.6,  # `info` or `fail` for an answer, or none
     "no-list": 0.3,
     "old-list": 0.15,
     "slow-step": 0.5,  # other things happen before a step is answered or listed
@@ -163,9 +162,7 @@ class RandomChanges(RandomOutages):
         if answer:
             self.add("controller", answer, "reconfigure", step)
         self.wait(0.1)
-        if answer == "fail":
-            return self.goes_wrong("failed-step-happens")
-        return answer == "ok" or self.rng.random() < 0.6
+        return answer == "ok" or self.rng.random() < (0.4 if answer == "fail" else 0.6)
 
     def meanwhile(self) -> None:
         if self.goes_wrong("slow-step"):

@@ -8,6 +8,7 @@ from itertools import pairwise
 
 import pytest
 
+from tests.checker.random_changes import RandomChanges
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee.case import Case
 from tests.checker.referee.client_reads import Reads
@@ -156,3 +157,15 @@ def test_a_smaller_history_is_still_a_history() -> None:
     for h in smaller:
         assert h.ops[0]["f"] == "run"
         assert [op["index"] for op in h.ops] == list(range(len(h.ops)))
+
+
+def test_histories_with_changes_hold_each_outcome_and_each_kind_of_server() -> None:
+    seen: set[str] = set()
+    for seed in range(100):
+        ops = list(random_history(seed, RandomChanges).ops)
+        case = Case(ops, *in_order(ops))
+        seen |= {change.outcome for change in case.members.changes.values()}
+        seen |= {"contradicted" for _ in case.members.contradicted}
+        seen |= {"lingering" for one in case.snapshots if one.conditions and one.conditions.lingering}
+        seen |= {"used host" for op in case.sorted if "new" in op and op["process"] not in case.ensemble.spares}
+    assert seen >= {"decided", "undecided", "failed", "contradicted", "lingering", "used host"}

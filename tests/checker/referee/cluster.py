@@ -727,7 +727,7 @@ def data_after(last: Snapshot, op: Value, faults: Faults, runs: Runs, states: di
     if host in runs and op["f"] == "stopped" and not faults.ours & exit_causes(host):
         new |= {host} if is_on_trial(last, data, host) else set()
     fresh = {host} if "new" in op else set()
-    return replace(data, recovering=(data.recovering | new) - fresh, corrupt=data.corrupt - fresh)
+    return replace(data, recovering=data.recovering - fresh | new, corrupt=data.corrupt - fresh)
 
 
 def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Situations) -> Snapshot:

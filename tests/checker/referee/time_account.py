@@ -169,7 +169,7 @@ class Account:
         members, snapshots = None, self.case.snapshots
         for n, op in enumerate(self.case.sorted):
             if op["process"] == "nemesis":
-                counts = op["type"] == "ok" and op["value"]["step"] != "arm"
+                counts = op["type"] == "ok"
             else:
                 stopped = op["f"] == "stopped" and not snapshots[n].faults.under_way
                 counts = (
