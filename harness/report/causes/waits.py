@@ -12,12 +12,14 @@ from onethrone.checker import gray_faults
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
+from onethrone.harness.common.roster import RecordedChange
 from onethrone.harness.common.timeline import InjectedFault
 from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.lines import (
     QUOTE_MAX,
     Diagnosis,
     StoryLine,
+    change_line,
     departure_line,
     elected_line,
     fault_clause,
@@ -59,7 +61,8 @@ class _Wait:
         """The fault on a server outside the majority, if the others had no vote to spare without it."""
         members = self.violation.servers
         hit = self.group.kept_apart(self.stuck[0], host, self.since, self.violation.time)
-        return hit if hit and hit.hard and not self.leaders and not self.group.timeline.is_quorum(members[1:]) else None
+        has_spare_vote = self.group.timeline.is_quorum(members[1:], self.violation.time)
+        return hit if hit and hit.hard and not self.leaders and not has_spare_vote else None
 
     def awaited(self, host: str) -> str | None:
         """The leader that a server chose most often, if that is no member of the majority."""
@@ -142,7 +145,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
     # What once cost a server its leader is over if it has followed one since.
     astray = [host for host in wait.stuck if host in wait.leaders or not settled(group.state_at(host, violation.time))]
     origins += [departure_line(group, host, violation.time) for host in astray]
-    origins += [fault_line(wait.absent_member(host)) for host in group.voters if host not in violation.servers]
+    origins += [fault_line(wait.absent_member(host)) for host in _absent(group, violation)]
     known = [line for line in origins if line is not None]
     lines = [
         wait.overdue_line(),
@@ -168,8 +171,7 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     leaders = _Wait(group, violation, since).leaders
     roles = f"{leaders[0]} was the {group.words.leader}" if len(leaders) == 1 else f"{hosts} could reach each other"
     first, last = proof[0], proof[-1]
-    absent = [host for host in group.voters if host not in violation.servers]
-    hits = [hit for host in absent for hit in group.hits(host, violation.time, violation.time)]
+    hits = [hit for host in _absent(group, violation) for hit in group.hits(host, violation.time, violation.time)]
     lines = [
         StoryLine(violation.time, f"The bound of {_bound(violation)} runs out; {hosts} are a healthy majority"),
         StoryLine(since, f"From here on, no write succeeds. {_describe_try(first)}", first.index, first.server),
@@ -177,6 +179,11 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
         StoryLine(until, f"The last try, {duration(until - since)} later. {_describe_try(last)}", last.index),
     ]
     return Diagnosis(f"{roles}, but the clients' tries failed{error}", lines, (since, until), servers=leaders)
+
+
+def _absent(group: Group, violation: Violation) -> list[str]:
+    """The voters outside a violation's majority."""
+    return [host for host in group.timeline.voters_at(violation.time) if host not in violation.servers]
 
 
 def _describe_try(op: Op) -> str:
@@ -189,6 +196,8 @@ def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     faults, since, until = group.timeline.faults, violation.since, violation.until
     if since is None or until is None:
         return None
+    if removal := group.timeline.roster.changes.get(violation.faults[0].get("change", "") if violation.faults else ""):
+        return _beside_removed(group, violation, proof, removal)
     gray = [faults[one["fault"]] for one in violation.faults if "class" in one and one["fault"] in faults]
     starts = [StoryLine(fault.took_effect, fault_clause(fault), fault.op, None, fault.id) for fault in gray]
     wait, leader = _Wait(group, violation, since), group.words.leader
@@ -203,6 +212,26 @@ def gray_outage(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     cause = gray_faults.describe(violation.faults, briefly=True)
     why = f"a majority was healthy and connected, but {cause} kept it from having a {leader}"
     return Diagnosis(why, lines, (since, until), False, wait.stuck)
+
+
+def _beside_removed(group: Group, violation: Violation, proof: list[Op], removal: RecordedChange) -> Diagnosis | None:
+    """The same, beside a removed server that runs.  The story blames that server only if it campaigned."""
+    since, until, host, words = violation.since or 0, violation.until or 0, removal.step.host, group.words
+    states = group.between(host, max(removal.requested, since - 2 * group.run.detection_ns), violation.time)
+    campaigns = [state for state in states if state.candidate_epoch is not None]
+    if (cause := no_leader(group, violation, proof)) is None:
+        return None
+    lines = [*cause.lines[:1], change_line(removal, since), *cause.lines[1:]]
+    if not campaigns:
+        return cause._replace(why=f"{cause.why}, while {host} ran although it had been removed", lines=lines)
+    first, epoch = campaigns[0], f"{words.epoch} {campaigns[-1].candidate_epoch}"
+    lines[2:] = [
+        StoryLine(first.time, f"{host} is no member, but campaigns up to {epoch}", first.op, host),
+        *(departure_line(group, server, violation.time) for server in cause.servers[:1]),
+        _ending(group, violation, until, _op_near(proof, until)),
+    ]
+    why = f"{host} had been removed, but went on campaigning, and kept a healthy majority from having a {words.leader}"
+    return Diagnosis(why, lines, (since, until), servers=[host, *cause.servers])
 
 
 def _bound(violation: Violation) -> str:

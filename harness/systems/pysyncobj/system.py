@@ -8,6 +8,7 @@ after a random silence of up to `raft_max_timeout_s`, if it is connected to anyb
 a quorum gives up after `leader_fallback_s`.
 
 Members change as the library's wiki says ("Dynamic membership change"): a server is added first, and then started.
+So a replacement removes first.  Otherwise a dead server and one that has not started would be two of four voters.
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
+from onethrone.harness.systems.program_cache import version_key
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
 from onethrone.harness.systems.timeouts import Timeout
@@ -160,7 +162,14 @@ class PySyncObj:
             data_dir="data",
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
-            membership=Reconfiguration(self._members, self._change, starts_first=False),
+            membership=Reconfiguration(
+                self._members,
+                self._change,
+                starts_first=False,
+                replacement="remove-first",
+                removes_leader=version_key(self._settings.version) >= version_key("0.3.16"),  # it hands over first
+                enabled=self._ensemble.changes_members,
+            ),
             state_files=StateFiles([journal_meta.PATH], journal_meta.read),
         )
 
