@@ -87,12 +87,12 @@ COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
 RECOVERIES_PER_RUN = 4
 """A run's default length is at least this many recovery phases, so that half of it is left for faults."""
-REFUSALS = {"refusals": ("refuse",)}
+FaultSets = dict[str, tuple[str, ...]]
+REFUSALS: FaultSets = {"refusals": ("refuse",)}
 """A default fault set for candidates.  Among other faults, an overlap after a silent cut would hide one after these."""
-MEMBERS = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
+MEMBERS: FaultSets = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
 """A default fault set for systems whose members can change, on hosts that are made for each run."""
 
-FaultSets = dict[str, tuple[str, ...]]
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 

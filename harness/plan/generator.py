@@ -16,6 +16,7 @@ from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 from onethrone.nemesis.kinds.backends import POWER
 from onethrone.nemesis.kinds.dns import ANSWERS
+from onethrone.nemesis.member_rounds import Changes
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.timeline import timed
 
@@ -33,7 +34,7 @@ def draw(
     restart_s: float = 0.0,
     variety: storm.Variety = storm.NO_VARIETY,
     isolate_leader: bool | None = None,
-    changes: storm.Changes = storm.USUAL_CHANGES,
+    changes: Changes = storm.USUAL_CHANGES,
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
