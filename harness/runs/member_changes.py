@@ -273,8 +273,8 @@ class MemberChanges:
                 self._monitor.log(f"{change.change} {change.host} is not {_DONE[change.action]} yet: {step.error}")
             return False
         step.is_accepted, step.error = True, f"{via} accepted it, and no majority lists it"
-        if problem := self._polls.problems.get(via):
-            step.error += f" ({via} gives no list: {printable(problem)})"
+        if why := self._polls.problems.get(via):
+            step.error += f" ({via} gives no list: {printable(why)})"
         return True
 
     def _via(self, step: _Step, number: int) -> str:
