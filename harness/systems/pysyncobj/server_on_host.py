@@ -225,7 +225,7 @@ def hand_over(registers: Registers) -> None:
     if not registers._isLeader():
         Session.is_leaving.clear()
     elif Session.is_leaving.is_set() and hasattr(registers, "transferLeadership"):  # since 0.3.16
-        registers.transferLeadership(callback=lambda _, reason: reason or Session.is_leaving.clear())
+        registers.transferLeadership(callback=lambda _, reason: None if reason else Session.is_leaving.clear())
 
 
 def main() -> None:
