@@ -218,7 +218,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
-        own[MEMBERS.name] = "" if server.membership and not candidates else why_fixed_members(system)
+        can_change = server.membership and not candidates and not system.profile().features.many_leaders
+        own[MEMBERS.name] = "" if can_change else why_fixed_members(system)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
@@ -228,6 +229,8 @@ def why_fixed_members(system: System) -> str:
     profile = system.profile()
     if profile.candidates:
         return "the members never change in a run with a lease"
+    if profile.features.many_leaders:
+        return f"{profile.name} elects a leader for each group, and only the members of a single group can change"
     return f"{profile.name} does not say how its members change (docs/membership.md)"
 
 
