@@ -221,6 +221,7 @@ class MemberChanges:
         name = f"{procedure.fault}.{len(procedure.steps) + 1}"
         step = _Step(Reconfigure(name, action, host, procedure.fault, empty=start is not None), self._members())
         self._polls.on_invoke(lambda: self._monitor.note_change("invoke", step.change))
+        self._monitor.log(f"{name} {host} is being {_DONE[action]}")
         outcome: Literal["ok", "fail", "info"] = "info"
         try:
             if self._repeat(procedure, step, start or (lambda: None)):

@@ -496,9 +496,8 @@ def _arm_progress_line(op: RecordOp) -> str:
 def _describe_fault(resolved: ResolvedFault) -> str:
     fault = resolved.fault
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
-    targets = ", ".join(resolved.targets or resolved.hosts)
-    return " ".join(
-        filter(
-            None, [fault.kind, fault.shape, params, f"of {targets}", f"({resolved.reason})" if resolved.reason else ""]
-        )
-    )
+    targets, successor = resolved.targets or resolved.hosts, ""
+    if resolved.kind.changes_members and len(targets) > 1:
+        targets, successor = targets[:1], f"by {targets[1]}"
+    reason = f"({resolved.reason})" if resolved.reason else ""
+    return " ".join(filter(None, [fault.kind, fault.shape, params, f"of {', '.join(targets)}", reason, successor]))

@@ -85,6 +85,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "real system": partial(unpack, "real-system"),
     "fast": partial(unpack, "fast"),
     "many groups": partial(unpack, "many-groups"),
+    "changed members": partial(unpack, "changed-members"),
     "TOML system": partial(unpack, "toml-system"),
     "TOML system, untrusted": partial(unpack, "toml-system"),
     "Compose file": partial(unpack, "compose-file"),

@@ -144,6 +144,12 @@ def many_groups() -> None:
     _run("--system nats@2.12.3 --set streams=2 --kinds step-down,stop --seed 1", 1)
 
 
+def changed_members() -> None:
+    """Two servers are replaced, and the third spare never joins."""
+    shutil.copy(HERE.parent / "findings/counts-itself.json", ".")
+    _run("--system pysyncobj@0.3.7 --schedule counts-itself.json --spares 3", 1)
+
+
 def toml_system() -> None:
     shutil.copy(USURPER, ".")
     _run("--system usurper.toml --kinds kill --seed 1 --time-limit 20", 1)
@@ -216,6 +222,7 @@ RECORDINGS = {
         real_system,
         fast,
         many_groups,
+        changed_members,
         toml_system,
         compose_file,
         lease,

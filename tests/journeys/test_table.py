@@ -175,8 +175,11 @@ def tries_both_releases(result: CommandResult, run: Run) -> None:
 
 
 def explains_its_logs(result: CommandResult, run: Run) -> None:
-    """Whatever wrote the logs, these patterns find what they find, and the result has every server."""
-    assert set(result.expect(0, 2).json["servers"]) == set(next(iter(read(run.folder))).value["ensemble"])
+    """Whatever wrote the logs, these patterns find what they find, and the result has every server that ran."""
+    first, *ops = read(run.folder)
+    spares = {host for host, entry in first.value["ensemble"].items() if entry.get("role") == "spare"}
+    idle = spares - {op.process for op in ops if op.f == "started"}
+    assert set(result.expect(0, 2).json["servers"]) == set(first.value["ensemble"]) - idle
 
 
 class Column(NamedTuple):
@@ -203,7 +206,7 @@ COLUMNS = {
     "bisect": Column("bisect RUN --versions RELEASES --runs 1 --json", tries_both_releases),
 }
 
-RELEASES = {"many groups": "2.12.3,2.12.4"}
+RELEASES = {"many groups": "2.12.3,2.12.4", "changed members": "0.3.7,0.3.8"}
 """For `bisect`; those of pysyncobj for all other kinds."""
 
 TAKE_NO_RUN = {

@@ -136,7 +136,7 @@ def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis 
         return None
     since, until = violation.since, violation.until
     wait = _Wait(group, violation, since)
-    healed, healthy = wait.healed(), f"{join_names(violation.servers)} are a healthy majority"
+    healed, healthy = wait.healed(), _healthy_majority(group, violation)
     start = StoryLine(since, f"From here on, {healthy}", _op_near(proof, since))
     if healed is not None:
         silence = f", but TCP's next retries are up to {duration(wait.backoff_ns)} away" if wait.backoff_ns else ""
@@ -173,12 +173,18 @@ def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosi
     first, last = proof[0], proof[-1]
     hits = [hit for host in _absent(group, violation) for hit in group.hits(host, violation.time, violation.time)]
     lines = [
-        StoryLine(violation.time, f"The bound of {_bound(violation)} runs out; {hosts} are a healthy majority"),
+        StoryLine(violation.time, f"The bound of {_bound(violation)} runs out; {_healthy_majority(group, violation)}"),
         StoryLine(since, f"From here on, no write succeeds. {_describe_try(first)}", first.index, first.server),
         *map(fault_line, hits[:1]),
         StoryLine(until, f"The last try, {duration(until - since)} later. {_describe_try(last)}", last.index),
     ]
     return Diagnosis(f"{roles}, but the clients' tries failed{error}", lines, (since, until), servers=leaders)
+
+
+def _healthy_majority(group: Group, violation: Violation) -> str:
+    """Where there are other hosts than voters, it names the voters: two of five servers may be a majority."""
+    text, voters = f"{join_names(violation.servers)} are a healthy majority", group.timeline.voters_at(violation.time)
+    return f"{text} of the voters {join_names(voters)}" if group.timeline.has_roster else text
 
 
 def _absent(group: Group, violation: Violation) -> list[str]:

@@ -84,6 +84,15 @@ def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> No
     assert story.faults == ["f1"]
 
 
+def test_the_story_says_of_which_voters_a_majority_is(tmp_path: Path) -> None:
+    story = leader_replaced()
+    story.stopped("n2", at=21)
+    story.campaigns("n3", 4, at=22)
+    story.campaigns("n4", 4, at=22)
+    lines = [line.text for line in view_of(story, tmp_path)["opening"].lines]
+    assert "From here on, n3 and n4 are a healthy majority of the voters n2, n3 and n4." in lines
+
+
 def test_the_story_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
     story = view_of(two_majorities(), tmp_path)["opening"]
     assert story.why.endswith("; the addition of n4 was undecided at the time.")

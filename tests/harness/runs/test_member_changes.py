@@ -46,7 +46,8 @@ class Servers:
 
     def __init__(self, folder: Path, deadline_s: float = 60.0, **rules: Any) -> None:
         self.recorder = Recorder(folder / "history.jsonl")
-        self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True), spares=SPARES)
+        self.progress = Progress()
+        self.monitor = ClusterMonitor(self.recorder, HOSTS, (), self.progress, spares=SPARES)
         self.config = Membership(self.monitor.membership.roles)
         self.calls: list[str] = []
         self.respond: Callable[[MemberChange], None] = self.apply
@@ -93,9 +94,7 @@ class Servers:
     def run(self, *faults: Fault) -> list[str]:
         """The outcomes of the steps and of the faults' starts, in order."""
         schedule, addresses = Schedule.storm_only(faults, servers=3, end_s=0.01), dict.fromkeys(HOSTS, ("127.0.0.1",))
-        driver = NemesisDriver(
-            schedule, self.changes.send_all, addresses, self.recorder, self.monitor, Progress(quiet=True)
-        )
+        driver = NemesisDriver(schedule, self.changes.send_all, addresses, self.recorder, self.monitor, self.progress)
         driver.run()
         self.changes.stop()
         self.recorder.close()
@@ -129,6 +128,16 @@ def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change:
     servers = Servers(tmp_path, **rules)
     assert {outcome.split()[1] for outcome in servers.run(change)} == {"ok"}
     assert ", ".join(servers.calls) == calls
+
+
+@pytest.mark.usefixtures("brisk")
+def test_the_progress_says_what_is_awaited_and_who_replaces_whom(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Servers(tmp_path).run(fault("replace", "leader"))
+    lines = capsys.readouterr().err
+    assert lines.index("f1.1 n4 is being added as a voter") < lines.index("f1.1 n4 is added as a voter")
+    assert "f1 replace-member of n1 (leader) by n4: the voters are now n2, n3 and n4" in lines
 
 
 @pytest.mark.usefixtures("brisk")
