@@ -185,7 +185,7 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("options", "change", "error"),
     [
-        ({"system": "nats"}, {}, "nats does not say how its members change"),
+        ({"system": "nats"}, {}, "nats elects a leader for each group"),
         ({"system": "onethrone"}, {}, "onethrone does not say how its members change"),
         ({"system": "pysyncobj"}, {"join": "learner"}, "no server joins pysyncobj as a learner"),
     ],
