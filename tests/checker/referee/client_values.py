@@ -96,5 +96,6 @@ def durability(case: Case) -> str:
     everybody = case.members.roles.sure <= read_at_the_end | refusing | (
         case.snapshots[-1].absent if case.ensemble.followers_report else set()
     )
-    verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and everybody))
+    is_read = everybody and (read_at_the_end or case.members.roles.sure)
+    verdict = case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and is_read))
     return NOT_TESTED if verdict == VALID and not exposed_writes(case) else verdict

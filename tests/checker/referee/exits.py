@@ -53,7 +53,8 @@ class Server:
         if kinds and self.run.snapshots[n].phase == "end":
             return True
         steps = [op for op in self.run.sorted[:n] if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
-        last = {op["value"]["fault"]: (op["type"], op["value"]["step"]) for op in steps if op["f"] in kinds}
+        newest = {op["value"]["fault"]: op for op in steps}
+        last = {name: (op["type"], op["value"]["step"]) for name, op in newest.items() if op["f"] in kinds}
         over = (("ok", "stop"), ("fail", "start"))
         return any(faults[name].possible or step not in over for name, step in last.items()) or any(
             op["f"] in kinds and op["type"] in ("ok", "info") and op["time"] >= earliest(stop) - self.boot

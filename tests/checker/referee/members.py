@@ -25,7 +25,7 @@ def listed_role(op: Value, host: str) -> str:
 
 
 def with_new_servers(ops: list[Value]) -> list[Value]:
-    """The same ops.  But a `started` of a new server is marked `new`, and a `stored` that it may concern `ignored`."""
+    """The same ops.  But a `started` of a new server is marked `new`, and a `stored` just before it left out."""
     marked = []
     expected: dict[str, str] = {}  # by host: the change that adds it
     seen = set()
@@ -39,8 +39,9 @@ def with_new_servers(ops: list[Value]) -> list[Value]:
                 del expected[host]
             seen.add(name)
         elif op["process"] in expected and op["f"] in ("started", "stored"):
-            marked[-1] = op | {"new" if op["f"] == "started" else "ignored": True}
+            marked.pop()
             if op["f"] == "started":
+                marked.append(op | {"new": True})
                 del expected[op["process"]]
     return marked
 

@@ -127,7 +127,7 @@ def by_server(reports: list[Value]) -> list[list[Value]]:
     servers: list[list[Value]] = [[]]
     for op in reports:
         servers += [[]] if "new" in op else []
-        servers[-1] += [] if "ignored" in op else [op]
+        servers[-1].append(op)
     return servers
 
 
