@@ -175,7 +175,7 @@ class Account:
                 counts = (
                     stopped
                     or self.case.changes_recovering(n)
-                    or bool(snapshots[n].situation.known - snapshots[n - 1].situation.known)
+                    or (op["f"] == "state" and snapshots[n - 1].states[op["process"]] is None)
                 )
             members = snapshots[n].verified.conditions if counts or self.case.decides(n) else members
             yield members
