@@ -18,8 +18,8 @@ Example: n4 joins three voters.
 
     >>> membership = Membership({"n1": VOTER, "n2": VOTER, "n3": VOTER, "n4": NONE})
     >>> membership.on_change("invoke", Reconfigure("f1.1", "add-voter", "n4"))
-    >>> [sorted(voters) for voters in membership.voter_sets()]
-    [['n1', 'n2', 'n3'], ['n1', 'n2', 'n3', 'n4']]
+    >>> sorted(membership.possible_roles("n4"))
+    ['none', 'voter']
     >>> for host in ("n1", "n2", "n4"):
     ...     membership.on_members(host, Members(("n1", "n2", "n3", "n4")))
     >>> membership.decide(running={"n1", "n2", "n3", "n4"}), membership.decide(running={"n1", "n2", "n4"})
@@ -34,7 +34,6 @@ from bisect import insort
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from itertools import product
 from operator import attrgetter
 from typing import Literal
 
@@ -137,11 +136,6 @@ class Membership:
         entry = self._undecided[change.change]
         hosts = self._voters_after(entry)[0] - self._listing(entry)
         return [host for host in self.roles if host in hosts and self.removal(host) is None]
-
-    def voter_sets(self) -> list[frozenset[str]]:
-        """The voters of every possible configuration, smallest first."""
-        choices = [{host if role == VOTER else "" for role in self.possible_roles(host)} for host in self.roles]
-        return sorted({frozenset(hosts) - {""} for hosts in product(*choices)}, key=lambda s: (len(s), sorted(s)))
 
     def on_change(self, type: str, change: Reconfigure) -> None:
         """Takes an op `reconfigure` of this type.  One whose host is unknown, or that is repeated, does nothing."""
