@@ -767,7 +767,7 @@ def next_snapshot(last: Snapshot, op: Value, heals: list[Value], situations: Sit
     known = frozenset(server for server, state in states.items() if state is not None)
     data = data_after(last, op, faults, runs, states)
     stopped = [server for server in runs if does_not_run(ensemble, runs, server)]
-    members = last.members.after(op, rejoins=f == "state" and has_role(states[host]), stopped=stopped)
+    members = last.members.after(op, rejoins=f == "state" and has_role(states.get(host)), stopped=stopped)
     if members.roles != ensemble.roles:
         ensemble = replace(ensemble, roles=members.roles, known={})
     crashed = (crashed_after(last, faults, runs, known) - data.recovering) & members.roles.settled
