@@ -465,9 +465,11 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     if resolved is None:
         return _arm_progress_line(op) if step == ARM else election.phases.get(op.value["phase"], op.value["phase"])
     short = f"{resolved.fault.id} {resolved.fault.kind}"
-    is_mere_end = (step, op.type) == (STOP, "ok") and resolved.kind.changes_members and not resolved.effects
-    if op.type == "invoke" or is_mere_end:
+    if op.type == "invoke":
         return ""
+    if (step, op.type) == (STOP, "ok") and resolved.kind.changes_members:  # only a server that returns is news
+        end = resolved.kind.describe(False, list(resolved.hosts), resolved.fault.params)
+        return f"{short}: {end}" if resolved.effects else ""
     if step == CHANGE:
         return f"{short}: {op.error or resolved.kind.describe_change(list(resolved.hosts))}"
     if step == STOP:

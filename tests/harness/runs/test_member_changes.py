@@ -134,10 +134,11 @@ def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change:
 def test_the_progress_says_what_is_awaited_and_who_replaces_whom(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Servers(tmp_path).run(fault("replace", "leader"))
+    Servers(tmp_path).run(fault("replace", "leader"), fault("remove", "n2", 0.001, id="f2", removed="returns"))
     lines = capsys.readouterr().err
     assert lines.index("f1.1 n4 is being added as a voter") < lines.index("f1.1 n4 is added as a voter")
     assert "f1 replace-member of n1 (leader) by n4: the voters are now n2, n3 and n4" in lines
+    assert "f2 remove-member: n2 returns with its old data" in lines
 
 
 @pytest.mark.usefixtures("brisk")
