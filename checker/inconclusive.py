@@ -11,7 +11,7 @@ A history that tested nothing is never valid.  It is unknown when
 *   no promise is judged;
 *   a system that `must_recover` has no bound, and had no leader throughout full recovery;
 *   its faults are not known, because it was made from logs;
-*   a change of members is undecided at its end, or one that failed took effect (`checker.member_record`);
+*   a change of members is undecided at its end, contradicted, or added a learner in vain (`checker.member_record`);
 *   events of a host are missing, lines are missing, or ops arrived too late to be sorted.
 
 Promises add reasons of their own (`Result.unknown`).

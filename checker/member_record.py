@@ -75,6 +75,7 @@ class MemberRecord:
 
     def __init__(self, run: RunOp) -> None:
         self._effects = run.effects
+        self._followers_report = "convergence" not in run.unjudged
         self.membership = Membership.of(run)
         self.roles = Roles.of(run)
         self.eras = [self.roles]
@@ -184,12 +185,16 @@ class MemberRecord:
 
     def was_outsider(self, host: str, time: int) -> bool:
         """Whether the host may have been no member at this time, in ns."""
-        return self.eras[bisect_right(self._since, time)].outsiders & self._effects.down[host] != 0
+        return self.eras[bisect_right(self._since, time)].outsiders & self._effects.down.get(host, 0) != 0
 
     def voters_changed_near(self, time: int, error_ns: int) -> bool:
         """Whether the voters, or the sure ones, changed less than `error_ns` before or after this time, in ns."""
         steps = zip(self._since, pairwise(self.eras), strict=True)
         return any(abs(at - time) < error_ns and (a.voters, a.sure) != (b.voters, b.sure) for at, (a, b) in steps)
+
+    def invoked_within(self, since: int, until: int) -> list[int]:
+        """Returns when changes were invoked between these times, in ns."""
+        return [invoked.op.time for invoked in self._invoked.values() if since < invoked.op.time < until]
 
     @property
     def all_voters(self) -> list[str]:
@@ -202,14 +207,31 @@ class MemberRecord:
         return {} if self.last_step is None else counts
 
     def reasons(self) -> list[Reason]:
-        """Returns why the members are not known, after the last op."""
+        """Returns why the members are not known, or a change showed nothing, after the last op."""
         reasons = [] if self.contradiction is None else [self.contradiction[1]]
         for change in self.membership.undecided[:VIOLATIONS_MAX]:
             silent = self.membership.not_listing(change)
             why = f"{join_with_and(silent)} had not listed it" if silent else "the system never confirmed it"
             message = f"{_name(change)} was still undecided at the end: {why}"
             reasons.append(Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent]))))
+        if self.last_step is not None and not reasons:
+            reasons += self._other_voters()
+        learners = self.roles.joining & ~(self.roles.voters | self.roles.outsiders)  # a voter fails the recovery
+        for host in self._effects.hosts_in(learners) if self._followers_report else ():
+            reasons.append(
+                Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))
+            )
         return reasons
+
+    def _other_voters(self) -> list[Reason]:
+        """Returns a reason if the system has lost a change, made one by itself, or lists what is not so."""
+        voters = self.membership.members.voters
+        differing = [host for host in voters if host in self._lists and set(self._lists[host].voters) != set(voters)]
+        if not differing or 2 * len(differing) < len(voters):  # a minority may lag
+            return []
+        listed = ", ".join(self._lists[differing[0]].voters)
+        message = f"the voters should be {', '.join(voters)} at the end, but {differing[0]} last listed {listed}"
+        return [Reason(CONTRADICTED, message, tuple(differing))]
 
 
 class ChangeReader:

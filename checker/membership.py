@@ -125,11 +125,15 @@ class Membership:
         """Whether the change is among `undecided`."""
         return change.change in self._undecided
 
+    def accepted(self, host: str) -> Reconfigure | None:
+        """The host's last undecided change, if it has an `ok`."""
+        entry = next(reversed(self._by_host[host].entries.values()), None)
+        return entry.change if entry is not None and entry.is_accepted else None
+
     def removal(self, host: str) -> Reconfigure | None:
         """The host's last change that has not failed, if that is a removal which was accepted or is decided."""
         own = self._by_host[host]
-        entry = next(reversed(own.entries.values()), None)
-        change = own.last_decided if entry is None else entry.change if entry.is_accepted else None
+        change = self.accepted(host) if own.entries else own.last_decided
         return change if change is not None and change.action == "remove" else None
 
     def not_listing(self, change: Reconfigure) -> list[str]:

@@ -79,7 +79,7 @@ class FaultDamage:
         explained: list[int] = []
         all_causes: set[Forgetting] = set()
         for value in read.values():
-            everywhere = self._written.is_everywhere(lacking[value], clients.final_reads)
+            everywhere = self._written.is_everywhere(lacking[value], set(clients.final_reads))
             causes = self._written.causes_of_miss(read.op.server, self._written_at(value), read.op.time, everywhere)
             (explained if causes else counted).append(value)
             all_causes.update(causes)

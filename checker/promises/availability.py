@@ -249,7 +249,10 @@ class Availability:
                 servers &= ~hosts
                 if hosts & leaders:  # others may send their clients there; an old history only suggests the cut
                     return None if self._must_try else NO_MAJORITY, 0
-        return health.conditions, servers & cluster.voter_set.settled
+        conditions = health.conditions  # clients must not lose their claim just because a change is tried
+        if conditions.undecided:
+            conditions = conditions._replace(undecided=0)
+        return conditions, servers & cluster.voter_set.settled
 
     def _next_window(self, op: Op, conditions: Conditions | None) -> ServingWindow:
         """Returns the window after an op that changed the conditions, or that follows a pending step which did."""
@@ -329,7 +332,8 @@ class Availability:
         until = min(last.until, gap.until, window.until - cluster.error_ns)
         limit_ns = cluster.fault_state.grown(self.bound_ns, hosts, since, until)
         starved = cluster.fault_state.starvation.excuses(hosts, since, until, cluster.error_ns)
-        for wait in waits(since, until, [*starved, *window.failed_steps, *self._convicted], limit_ns):
+        changes = [Excuse(time, time + 1, True) for time in cluster.members.invoked_within(since, until)]
+        for wait in waits(since, until, [*starved, *changes, *window.failed_steps, *self._convicted], limit_ns):
             if wait.overdue_at is not None:
                 ops = [first.op.index, last.op.index, *(gap.error_ops[error] for error, _ in gap.errors.most_common(1))]
                 faults, span = window.situation_at(wait.overdue_at).faults, (wait.since, wait.until)
@@ -379,6 +383,7 @@ class Availability:
             hosts = self._hosts(gap)
             stretch = WaitingStretch(frozenset(hosts), gap.since)
             stretch.until, stretch.pending = gap.until, gap.window.failed_steps
+            stretch.has_changes = bool(cluster.members.invoked_within(gap.since, gap.until))
             stretch.brief = [outage._replace(restarts=False) for outage in self._limited]  # that time does not count
             if any(one.since < gap.until and gap.since < one.until for one in self._convicted):
                 stretch.code, stretch.in_doubt = "leaderless", "it had no leader, which another promise reports"

@@ -235,8 +235,8 @@ class ClientRecord:
         self._write_error = ""
         self.open_reads: dict[tuple[Process, str | None], tuple[Op, str | None, list[int]]] = {}
         """(client, server) -> the `invoke` of its read-all, the phase then, and the values committed since."""
-        self.final_reads: set[str] = set()
-        """The servers that were read at the end."""
+        self.final_reads: dict[str, int] = {}
+        """The servers that were read at the end, and when last, in ns."""
         self.absent: list[str] = []
         """The servers that need no final read, because they never rejoined after a data fault."""
         self.failed_final_reads: dict[str | None, Op] = {}
@@ -520,7 +520,7 @@ class ClientRecord:
         read = IncompleteRead(op, missing, self.values, [])
         for value in read.values():
             self.lost_values.page(value)[value & _IN_PAGE] = self.values[value]
-        self.final_reads.add(str(op.server))
+        self.final_reads[str(op.server)] = op.time
         if read.missing and len(self.incomplete_reads) < LISTED_MAX:
             self.incomplete_reads.append(read)
 
@@ -548,8 +548,9 @@ class ClientRecord:
             self.phantoms.append((op, count, sample))
 
     def excuse_outsiders(self) -> None:
-        """Forgets what the final reads of servers lack that may have been no members.  Call it after the last op."""
+        """Forgets the final reads of servers that may have been no members.  Call it after the last op."""
         was_outsider = self.cluster.members.was_outsider
+        self.final_reads = {host: time for host, time in self.final_reads.items() if not was_outsider(host, time)}
         reads = [read for read in self.incomplete_reads if not was_outsider(str(read.op.server), read.op.time)]
         if len(reads) < len(self.incomplete_reads):
             self.incomplete_reads, self.lost_values = reads, self._lacked_by(reads)

@@ -8,7 +8,7 @@ The rules.  The first that applies to a `stopped` decides:
 3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
     So is an exit of rule 5, after a service has exited by itself.
 4.  It is explained if the server has not rejoined since a fault of rule 1.  A server that may be no member is free
-    to exit in any way, unless that is only because of a removal that fails.
+    to exit in any way, unless that is only because of a removal that fails, or it has joined by an accepted addition.
 5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
 
     n1 killed ---- restarted ---- follows n2 ------------------>
@@ -53,6 +53,8 @@ class Exit(NamedTuple):
     """The code of the reason why it is not surely a crash; empty if there is none."""
     removals: tuple[str, ...] = ()
     """The changes that explain it, unless they all fail."""
+    addition: Reconfigure | None = None
+    """The change by which its server had joined.  That explains it if it stays undecided."""
 
     @property
     def message(self) -> str:
@@ -183,13 +185,21 @@ class ExitRecord:
             self.counts["by_design"] += 1
         elif not stopped.is_sigkill and self._is_rejoining(op, host):
             self.counts["explained"] += 1
-        elif membership.roles[host] == NONE:
+        elif membership.roles[host] == NONE and self._joined_by(host) is None:
             self.counts["non_members"] += 1
         elif len(self.unexplained) < EXITS_MAX:
             removals = [one.change for one in membership.undecided if one.host == host and one.action == "remove"]
-            self.unexplained.append(Exit(op, fault_state.active_faults(), self._doubt(stopped), tuple(removals)))
+            faults, doubt = fault_state.active_faults(), self._doubt(stopped)
+            self.unexplained.append(Exit(op, faults, doubt, tuple(removals), self._joined_by(host)))
         if fault_state.names.is_watching and len(self.unexplained) == unexplained:
             self._note_own_name(op, stopped)
+
+    def _joined_by(self, host: str) -> Reconfigure | None:
+        """Returns the accepted change that makes a member of a spare or removed host, if its server has joined."""
+        members = self.cluster.members
+        change = members.membership.accepted(host) if members.membership.roles[host] == NONE else None
+        is_joining = members.roles.joining & self.cluster.effects.down[host]
+        return None if change is None or change.action == "remove" or is_joining else change
 
     def _note_own_name(self, op: Op, stopped: Stopped) -> None:
         is_ours = stopped.asked or stopped.how == "power" or stopped.is_sigkill or stopped.is_graceful
@@ -236,12 +246,14 @@ class ExitRecord:
             return []
         exits = [one for one in self.unexplained if not self._may_be_shutdown(one, is_complete, facts)]
         return [
-            one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits if not self.was_removed(one)
+            one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits if not self.was_outside(one)
         ]
 
-    def was_removed(self, one: Exit) -> bool:
-        """Whether a removal explains the exit, after the last op."""
-        return not self.cluster.members.failed.issuperset(one.removals)
+    def was_outside(self, one: Exit) -> bool:
+        """Whether its server may have been no member, after the last op."""
+        members = self.cluster.members
+        is_undecided = one.addition is not None and members.membership.is_undecided(one.addition)
+        return is_undecided or not members.failed.issuperset(one.removals)
 
     def _later_doubt(self, one: Exit, facts: RunFacts) -> str:
         contradiction = self.cluster.members.contradiction
@@ -280,7 +292,7 @@ def _judge(record: ExitRecord, facts: RunFacts) -> Result:
         if not one.doubt:
             numbers = {"signal" if one.op.value.how == "signal" else "status": one.op.value.code}
             violations.add(CRASH, one.message, [one.op.index], [_host(one)], one.faults, one.op.time, **numbers)
-    removed = Counter("non_members" for one in record.unexplained if record.was_removed(one))
+    removed = Counter("non_members" for one in record.unexplained if record.was_outside(one))
     stats = {"crashes": violations.count, **(record.counts + removed)}
     result = violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
     result.name_outages = record.name_outages()

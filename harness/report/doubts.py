@@ -47,9 +47,10 @@ EXPLANATIONS = {
         "Look at its outcome under Members, and read the logs of the servers that have not listed it.",
     ),
     "change-contradicted": (
-        "A server lists a change of members that was refused.",
-        "Check that the system's command reports a refusal only if the change can never happen.",
+        "The servers list other members than the changes should have left.",
+        "Check the system's commands for members. If they are right, it lost a change or made one by itself.",
     ),
+    "never-joined": ("A new server never joined.", "Read its log."),
     "in-doubt": ("A fault could not be verified.", "Look at its error under Faults, and run it again."),
     "contradicted": ("A witness contradicts a server's log.", _PATTERNS),
     "epoch-inferred": (

@@ -5,6 +5,7 @@ The rules:
 1.  While a change is undecided, each running server that is or may be a member is polled every PERIOD_S.
 2.  After the first change, a member is also polled until it has listed the decided members since it last started.  The
     checker dates starts by the hosts' clocks, so it may wait for a server that the controller took to be down.
+    After that it is polled every RECHECK_S, since a system may lose a change, or drop a member by itself.
 3.  A list becomes an op `members` if it differs from that server's last one, or is its first since the latest step's
     `invoke` or its own start.  An answer that was under way at such a moment is dropped.
 4.  A server that does not answer lists nothing.
@@ -30,6 +31,8 @@ PERIOD_S = 0.25
 """Seconds between an answer and the next request to the same server."""
 SLOW_PERIOD_S = 1.0
 """After a slower answer, the pause is as long as that took, up to this many seconds: commands cost CPU time."""
+RECHECK_S = 5.0
+"""Seconds between two requests to a server that has listed the decided members."""
 JOIN_S = 8.0
 """Maximum seconds to wait at the end for the requests that are under way."""
 
@@ -87,18 +90,19 @@ class MemberPolls:
     def _round(self, host: str) -> _Round:
         return _Round(self._steps, self._monitor.stops[host])
 
-    def _is_due(self, host: str) -> bool:
+    def _is_due(self, host: str, idle_s: float) -> bool:
         listed, membership = self.lists().get(host), self._monitor.membership
         with self._monitor.lock:
             may_be_member = self._monitor.all_running([host]) and membership.possible_roles(host) != {NONE}
-            return may_be_member and (bool(membership.undecided) or listed != membership.members)
+            return may_be_member and (membership.has_undecided or listed != membership.members or idle_s >= RECHECK_S)
 
     def _watch(self, host: str) -> None:
-        took_s = 0.0
+        took_s = polled = 0.0
         while not self._stopped.wait(max(PERIOD_S, min(took_s, SLOW_PERIOD_S))):
             began = time.monotonic()
             try:
-                if self._is_due(host):
+                if self._is_due(host, began - polled):
+                    polled = began
                     self._poll(host)
             except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
                 if (problem := str(error) or type(error).__name__) != self.problems.get(host):

@@ -117,6 +117,33 @@ def test_a_server_may_exit_during_its_removal_unless_that_fails(answer: str, exp
     assert story.answer(tmp_path, "n2 n3") == expected
 
 
+@pytest.mark.parametrize(("writes_at", "expected"), [(5, "valid"), (29, "unknown: in-doubt")])
+def test_refused_changes_hide_no_time_without_writes(writes_at: int, expected: str, tmp_path: Path) -> None:
+    story = Changes(client_timeout_s=1, unjudged=["durability"])
+    for value, at in enumerate((n / 2 for n in range(4, 64)), 2):
+        story.create(value, at, "ok" if at >= writes_at else "fail", server="n2")
+    for at in range(3, 29, 3):
+        story.step("remove", "n1", at, answer="fail")
+    assert story.answer(tmp_path, "") == expected
+
+
+# Decided changes
+
+
+@pytest.mark.parametrize("listed", [THREE, "n2 n3 n4"])
+@pytest.mark.parametrize(
+    ("servers", "catch_up", "expected"),
+    [("n2", "", "valid"), ("n2 n3", "n3", "valid"), ("n2 n3", "", "unknown: change-contradicted")],
+)
+def test_the_decided_voters_must_last(listed: str, servers: str, catch_up: str, expected: str, tmp_path: Path) -> None:
+    story = Changes()
+    story.join("n4", at=2)
+    story.lists(FOUR, FOUR, at=3)
+    story.lists(servers, listed, at=10)
+    story.lists(catch_up, FOUR, at=11)
+    assert story.answer(tmp_path, FOUR) == expected
+
+
 # Removed servers
 
 
@@ -144,6 +171,17 @@ def test_a_removed_server_may_lack_a_write_and_a_new_one_not(behind: str, expect
     story.remove("n1", at=3, remaining="n2 n3 n4")
     story.read_all(behind, [], at=32.9)
     assert story.answer(tmp_path, "n2 n3 n4") == expected
+
+
+@pytest.mark.parametrize(("refusing", "expected"), [("n2", "valid"), ("n2 n3", "unknown: no-final-read")])
+def test_a_removed_server_does_not_read_for_the_leader(refusing: str, expected: str, tmp_path: Path) -> None:
+    story = Changes(leader_reads=True)
+    story.remove("n1", at=3, remaining="n2 n3")
+    story.read_all("n1", [], at=32.5)
+    for host in refusing.split():
+        for type in ("invoke", "fail"):
+            story.add(2, type, "read-all", at=32.6, server=host)
+    assert story.answer(tmp_path, "n3" * ("n3" not in refusing)) == expected
 
 
 def test_a_write_that_a_removed_server_acknowledges_must_last(tmp_path: Path) -> None:
@@ -206,6 +244,27 @@ def test_a_new_server_on_a_used_host_starts_from_nothing(empty: bool, expected: 
     story.exits("n1", at=4, asked="stop")
     story.join("n1", at=5, empty=empty)
     story.lists(THREE, THREE, at=6)
+    assert story.answer(tmp_path, THREE) == expected
+
+
+@pytest.mark.parametrize(
+    ("answer", "listing", "expected"),
+    [("ok", THREE, "invalid: crash"), ("info", THREE, "valid"), ("ok", "", UNDECIDED)],
+)
+def test_a_server_that_has_joined_must_not_crash(answer: str, listing: str, expected: str, tmp_path: Path) -> None:
+    story = Changes()
+    story.join("n4", at=2, action="add-learner", answer=answer)
+    story.exits("n4", at=5)
+    story.lists(listing, THREE, at=10, learners="n4")
+    assert story.answer(tmp_path, THREE) == expected
+
+
+@pytest.mark.parametrize(("unjudged", "expected"), [([], "unknown: never-joined"), (["convergence"], "valid")])
+def test_a_learner_that_never_follows_shows_nothing(unjudged: list[str], expected: str, tmp_path: Path) -> None:
+    story = Changes(unjudged=unjudged)
+    story.step("add-learner", "n4", at=2, empty=True)
+    story.start_empty("n4", at=2.2)
+    story.lists(THREE, THREE, at=3, learners="n4")
     assert story.answer(tmp_path, THREE) == expected
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
 
 from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, Case
@@ -84,7 +84,9 @@ class Service:
             return None
         if snapshot.conditions and self.leaders(n) & self.cut_off[n]:
             return None if self.states_timeout else IN_DOUBT
-        return snapshot.conditions or (None if snapshot.is_faulted else IN_DOUBT)
+        if (conditions := snapshot.conditions) is None:
+            return None if snapshot.is_faulted else IN_DOUBT
+        return replace(conditions, sure=frozenset(), voters=conditions.voters and (conditions.voters[0], frozenset()))
 
     def is_event(self, n: int) -> bool:
         op = self.case.sorted[n]
@@ -176,11 +178,13 @@ class Service:
                 runs.append((begin, end))
         error = max(op.get("time_error", 0) for op in self.case.sorted if op["process"] in self.case.ensemble.sids)
         times = [(max(a, window.time[0] + error), min(b, gap[1], window.time[1] - error)) for a, b in runs]
+        invoked = [change.invoke["time"] for change in self.case.members.changes.values()]
         return [
             (expiry, time)
             for time in times
             for bound in [self.case.grown(self.bound, window.members, time)]
-            for expiry in waits_run_out(self.case, window.members, time, bound, window.failed, list(convicted))
+            for restarts in [[*convicted, *((at, at + 1) for at in invoked if time[0] < at < time[1])]]
+            for expiry in waits_run_out(self.case, window.members, time, bound, window.failed, restarts)
         ]
 
     def served(self, begin: float, end: float) -> bool:

@@ -89,8 +89,9 @@ def durability(case: Case) -> str:
         returned_ever |= returned
         committed |= returned & tried
         if f == "read-all" and final:
-            read_at_the_end.add(op["server"])
-            showing += [op] if then - returned and not case.was_outsider(op["server"], op["time"]) else []
+            counts = not case.was_outsider(op["server"], op["time"])
+            (read_at_the_end.add if counts else read_at_the_end.discard)(op["server"])
+            showing += [op] if then - returned and counts else []
     may_refuse = len(read_at_the_end) == 1 and fields_of(case.ops[0]).get("leader_reads")
     refusing = {server for server, outcome in last_errors.items() if may_refuse and outcome == "fail"}
     everybody = case.members.roles.sure <= read_at_the_end | refusing | (

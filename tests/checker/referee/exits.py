@@ -112,7 +112,11 @@ class Server:
     def may_be_outside(self, n: int) -> bool:
         """Whether it is no member at place n, or may be none by a removal that does not fail."""
         run, then = self.run, self.run.snapshots[n].members
-        return then.decided[self.host] == "none" or any(
+        has_joined = self.host not in then.joining and any(
+            change.has_ok and change.role != "none" and name not in run.members.those("undecided")
+            for name, change in [one for one in then.those("undecided").items() if one[1].host == self.host][-1:]
+        )
+        return (then.decided[self.host] == "none" and not has_joined) or any(
             name in then.those("undecided") if name in then.changes else change.invoke["time"] <= latest(run.sorted[n])
             for name, change in run.members.changes.items()
             if (change.host, change.role) == (self.host, "none") and change.outcome != "failed"

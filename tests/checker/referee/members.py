@@ -128,6 +128,13 @@ class Members:
     def roles(self) -> Roles:
         return self.roles_if({})
 
+    @property
+    def are_disputed(self) -> bool:
+        """Whether at least half of the voters have last listed other voters."""
+        voters = set(self.roles.voters)
+        others = [host for host in voters & set(self.lists) if set(self.lists[host]["value"]["voters"]) != voters]
+        return bool(self.changes and others) and len(others) >= len(voters) / 2
+
     def after(self, op: Value, *, rejoins: bool, stopped: Collection[str]) -> Members:
         """`rejoins`: the op shows that its server has.  `stopped`: the servers that are known not to run after it."""
         members = self

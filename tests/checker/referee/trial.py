@@ -71,7 +71,11 @@ def is_incomplete(run: Case) -> bool:
     has_fault = any(is_verified_start(op) and (has_lease(run.ops) or "idle" not in op) for op in run.sorted)
     return (
         not (has_fault or run.members.those("decided"))
-        or bool(run.members.those("undecided") or run.members.contradicted)
+        or bool(run.members.those("undecided") or run.members.contradicted or run.members.are_disputed)
+        or (
+            run.ensemble.followers_report
+            and any(run.members.decided[host] == "learner" for host in run.members.joining)
+        )
         or run.end is None
         or run.end.get("complete", True) is False
         or bool(run.events_missing)
