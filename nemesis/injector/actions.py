@@ -880,26 +880,30 @@ class SyncAction(Action):
         if server.syncs is None:
             raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
-        self.held[request["fault"]] = (server, "fails" in change)
-        return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
+        self.held[request["fault"]] = (server, "fails" in change, server.syncs)
+        begin = server.sync_faults[request["fault"]] = {"fault": request["fault"], **change}
+        return {"backend": "seccomp", **(yield from server.syncs.ask("begin", **begin))}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         if fault_id not in self.held:
             return {}
-        server, fails = self.held[fault_id]
+        server, fails, _ = self.held[fault_id]
         verified = yield from self._end(fault_id)
         if ways := untrapped_ways(server.pids()):
             verified["untrapped"] = ways
         until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if fails and verified.get("syncs") else 0)
         while server.proc is not None and time.monotonic() < until:
             yield 0.01
-        if not any(fails for _, fails in self.held.values()):
+        if not any(fails for _, fails, _ in self.held.values()):
             verified.update((yield from restart_exited(self.host)))
         return verified
 
     def _end(self, fault_id: str) -> Operation:
-        supervisor = self.held[fault_id][0].syncs
-        verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
+        server, _, first = self.held[fault_id]
+        server.sync_faults.pop(fault_id, None)
+        verified = {} if server.syncs is None else (yield from server.syncs.ask("end", fault=fault_id))
+        if server.syncs is not first and not verified.get("syncs"):
+            verified.pop("syncs", None)  # it may have met those of the server before
         self.held.pop(fault_id, None)
         return verified
 

@@ -40,9 +40,12 @@ main()
 
 
 class Syncs:
-    """Starts the supervisor, in a session of its own.  `run_folder` holds the server's data.  Raises OSError."""
+    """Starts the supervisor, in a session of its own.  Raises OSError.
 
-    def __init__(self, run_folder: str, definition: dict[str, Any]) -> None:
+    `run_folder` holds the server's data.  `faults` are those in force, each with the fields of its request `begin`.
+    """
+
+    def __init__(self, run_folder: str, definition: dict[str, Any], faults: Iterable[dict[str, Any]] = ()) -> None:
         self.has_snapshots = bool(definition["syncs"].get("snapshots"))
         self._door = "onethrone-syncs-" + os.urandom(8).hex()
         self._ids = itertools.count()
@@ -63,6 +66,8 @@ class Syncs:
         if self.has_snapshots:  # the supervisor reads this before it lets the first wrapper go on
             follow = {"id": next(self._ids), "do": "follow", "folder": run_folder, "data": definition.get("data")}
             self._control.send(json.dumps(follow).encode())
+        for fault in faults:
+            self._control.send(json.dumps({"id": next(self._ids), "do": "begin", **fault}).encode())
         self._control.setblocking(False)
         self._spares.setblocking(False)
 

@@ -115,6 +115,19 @@ def test_a_fault_that_meets_no_sync_says_so_and_names_what_it_cannot_trap(one: E
 
 
 @pytest.mark.lab
+def test_a_fault_also_holds_the_next_server_of_its_host(one: Ensemble, server: Server) -> None:
+    for fault in ("f1", "f2"):
+        one.ask("n1", "syncs", fault=fault, delay_ms=50)
+    one.ask("n1", "stop", how="kill")
+    one.sh("n1", f"rm {OUT}")
+    server.pid = one.ask("n1", "start")["pid"]
+    server.results("up")
+    assert "syncs" not in one.ask("n1", "undo", fault="f2"), "a count of 0 would deny what the first server met"
+    assert server.call("fsync")["fsync"][1] >= 0.05
+    assert one.ask("n1", "undo", fault="f1")["syncs"] == 1
+
+
+@pytest.mark.lab
 def test_a_hang_outlasts_a_pause_and_ends_with_its_fault(one: Ensemble, server: Server) -> None:
     server.hang()
     assert "T" in one.ask("n1", "pause", fault="p1")["states"], "its other thread stands still"
