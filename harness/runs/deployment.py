@@ -268,9 +268,9 @@ class Deployment:
         if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
             self._request_all(requests, deadline_s)
 
-    def sync_data(self, deadline_s: float) -> None:
-        """Let all that the servers have written so far count as synced in a power cut.  Raises HostError."""
-        if hosts := list(filter(self._monitor.is_member, self._cluster.hosts_with(SNAPSHOTS))):
+    def sync_data(self, hosts: Collection[str], deadline_s: float) -> None:
+        """Let all that these servers have written so far count as synced in a power cut.  Raises HostError."""
+        if hosts := [host for host in self._cluster.hosts_with(SNAPSHOTS) if host in hosts]:
             self._request_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:

@@ -194,6 +194,7 @@ class MemberChanges:
             raise
         if not any(self._has_joined(host) for _ in self._until_deadline()):
             raise _Abandoned(f"{host} was added, and has not joined: {self._monitor.describe([host])}")
+        self._deployment.sync_data([host], procedure.deadline_s)  # like the first servers, once they had a leader
         if procedure.join == LEARNER:
             self._step(procedure, "promote", host)
 

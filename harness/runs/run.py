@@ -512,7 +512,7 @@ class Phases:
                 self.deployment.stage(release)
             self.start_servers()
             self.deployment.order.end_setup(self.recorder, self.run_op)
-            self.deployment.sync_data(self.plan.time.start_s)
+            self.deployment.sync_data(list(filter(self.monitor.is_member, self.names)), self.plan.time.start_s)
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
                 workload.await_clients()

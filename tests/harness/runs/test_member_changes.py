@@ -49,6 +49,7 @@ class Servers:
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True), spares=SPARES)
         self.config = Membership(self.monitor.membership.roles)
         self.calls: list[str] = []
+        self.synced: list[str] = []
         self.respond: Callable[[MemberChange], None] = self.apply
         self.lists: Callable[[str], Members] = lambda _: self.config.members
         spec = SimpleNamespace(membership=Reconfiguration(lambda server: self.lists(server.host), self.ask, **rules))
@@ -77,6 +78,9 @@ class Servers:
     def join(self, host: str, members: Members, deadline_s: float) -> None:
         self.calls.append(f"start {host}")
         self.report(host, "started")
+
+    def sync_data(self, hosts: list[str], deadline_s: float) -> None:
+        self.synced += hosts
 
     def leave(self, host: str, deadline_s: float) -> None:
         if self.monitor.all_running([host]):
@@ -129,6 +133,7 @@ def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change:
     servers = Servers(tmp_path, **rules)
     assert {outcome.split()[1] for outcome in servers.run(change)} == {"ok"}
     assert ", ".join(servers.calls) == calls
+    assert servers.synced == [call.split()[1] for call in servers.calls if call.startswith("start")]
 
 
 @pytest.mark.usefixtures("brisk")
