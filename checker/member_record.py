@@ -92,8 +92,8 @@ class MemberRecord:
         """The changes that were dropped by their `fail`."""
         self.removals: dict[str, Removal] = {}
         """By change."""
-        self.contradiction: tuple[int, Reason] | None = None
-        """From when on, in ns, nobody knows the voters, because a server lists a change that failed."""
+        self._refusal_listed: tuple[int, Reason] | None = None
+        """The `contradiction` by a server that lists a change that failed."""
         self.new_servers: set[int] = set()
         """The indexes of the ops `started` that begin a new server.  A `ChangeReader` adds them."""
         self._invoked: dict[str, _Invoked] = {}
@@ -154,10 +154,10 @@ class MemberRecord:
             possible, role = self.membership.possible_roles(host), ROLE_AFTER[invoke.value.action]
             is_witness = reporter != host and self.roles.sure & self._effects.down[reporter]
             is_news = is_first or (previous is not None and role_in(previous, host) in possible)  # else it may lag
-            is_earliest = self.contradiction is None or invoke.time < self.contradiction[0]
+            is_earliest = self._refusal_listed is None or invoke.time < self._refusal_listed[0]
             if role_in(members, host) == role and role not in possible and is_witness and is_news and is_earliest:
                 message = f"{reporter} lists {_name(invoke.value)} although it had been refused (op {op.index})"
-                self.contradiction = (invoke.time, Reason(CONTRADICTED, message, (host, reporter)))
+                self._refusal_listed = (invoke.time, Reason(CONTRADICTED, message, (host, reporter)))
 
     def _update(self, joining: int, now: int) -> bool:
         membership, down = self.membership, self._effects.down
@@ -214,8 +214,6 @@ class MemberRecord:
             why = f"{join_with_and(silent)} had not listed it" if silent else "the system never confirmed it"
             message = f"{_name(change)} was still undecided at the end: {why}"
             reasons.append(Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent]))))
-        if self.last_step is not None and not reasons:
-            reasons += self._other_voters()
         learners = self.roles.joining & ~(self.roles.voters | self.roles.outsiders)  # a voter fails the recovery
         for host in self._effects.hosts_in(learners) if self._followers_report else ():
             reasons.append(
@@ -223,15 +221,22 @@ class MemberRecord:
             )
         return reasons
 
-    def _other_voters(self) -> list[Reason]:
+    @property
+    def contradiction(self) -> tuple[int, Reason] | None:
+        """From when on, in ns, nobody knows the voters, and why.  Read it after the last op."""
+        if self.last_step is None or self.membership.undecided or (reason := self._other_voters()) is None:
+            return self._refusal_listed
+        return min(invoked.op.time for invoked in self._invoked.values()), reason  # no list shows when it happened
+
+    def _other_voters(self) -> Reason | None:
         """Returns a reason if the system has lost a change, made one by itself, or lists what is not so."""
         voters = self.membership.members.voters
         differing = [host for host in voters if host in self._lists and set(self._lists[host].voters) != set(voters)]
         if not differing or 2 * len(differing) < len(voters):  # a minority may lag
-            return []
+            return None
         listed = ", ".join(self._lists[differing[0]].voters)
         message = f"the voters should be {', '.join(voters)} at the end, but {differing[0]} last listed {listed}"
-        return [Reason(CONTRADICTED, message, tuple(differing))]
+        return Reason(CONTRADICTED, message, tuple(differing))
 
 
 class ChangeReader:

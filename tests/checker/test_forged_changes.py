@@ -144,6 +144,26 @@ def test_the_decided_voters_must_last(listed: str, servers: str, catch_up: str, 
     assert story.answer(tmp_path, FOUR) == expected
 
 
+@pytest.mark.parametrize(
+    ("listed", "expected"), [(THREE, "invalid: no-leader"), (FOUR, "unknown: change-contradicted")]
+)
+def test_nobody_is_accused_if_the_system_takes_a_removed_server_back(
+    listed: str, expected: str, tmp_path: Path
+) -> None:
+    """As Nomad does.  Then two of its four voters are no majority."""
+    story = Changes()
+    story.join("n4", at=2)
+    story.lists(FOUR, FOUR, at=3)
+    story.step("remove", "n4", at=4)
+    story.lists(THREE, THREE, at=5)
+    story.lists(THREE, listed, at=6)
+    story.fault("f1", "kill", [{"down": ["n3", "n4"]}], begin=7, end=20)
+    story.look("n1 n2", at=7.3)
+    story.started("n3", at=20.1)
+    story.elect("n3", epoch=2, at=20.5, voters=THREE)
+    assert story.answer(tmp_path, THREE).startswith(expected)
+
+
 # Removed servers
 
 

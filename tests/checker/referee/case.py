@@ -100,7 +100,10 @@ class Case:
         return host in (until or self.snapshots[:1])[-1].roles.outsiders
 
     def after_a_contradiction(self, time: float) -> bool:
-        return any(invoke["time"] <= time for invoke in self.members.contradicted)
+        members, invokes = self.members, list(self.members.contradicted)
+        if members.are_disputed and not members.those("undecided"):
+            invokes += [change.invoke for change in members.changes.values()]
+        return any(invoke["time"] <= time for invoke in invokes)
 
     def has_unknown_voters(self, time: float) -> bool:
         """Whether a violation at this time that rests on the quorums of one instant is withdrawn."""
