@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 
 from tests.checker.referee.case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, Case
-from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Value, is_client, is_small, leads
+from tests.checker.referee.cluster import FOREVER, Conditions, Interval, Value, is_client, is_small, leads, without_sure
 from tests.checker.referee.liveness import Span, convergence_bound, is_known_limit, judge_windows, restores
 from tests.checker.referee.time_account import Hosts, Stretch, explains, waits_run_out
 
@@ -84,9 +84,7 @@ class Service:
             return None
         if snapshot.conditions and self.leaders(n) & self.cut_off[n]:
             return None if self.states_timeout else IN_DOUBT
-        if (conditions := snapshot.conditions) is None:
-            return None if snapshot.is_faulted else IN_DOUBT
-        return replace(conditions, sure=frozenset(), voters=conditions.voters and (conditions.voters[0], frozenset()))
+        return without_sure(snapshot.conditions) or (None if snapshot.is_faulted else IN_DOUBT)
 
     def is_event(self, n: int) -> bool:
         op = self.case.sorted[n]

@@ -345,6 +345,13 @@ class Conditions:
         return self.is_gray or bool(self.lingering)
 
 
+def without_sure(conditions: Conditions | None) -> Conditions | None:
+    """The same conditions, whichever voters are sure."""
+    if conditions is None:
+        return None
+    return replace(conditions, sure=frozenset(), voters=conditions.voters and (conditions.voters[0], frozenset()))
+
+
 def does_not_run(ensemble: Ensemble, runs: Runs, host: str) -> bool:
     return runs[host] is False or (runs[host] is None and host in ensemble.spares)
 

@@ -24,6 +24,7 @@ from tests.checker.referee.cluster import (
     leads,
     named_epoch,
     starts_small_fault,
+    without_sure,
 )
 from tests.checker.referee.time_account import (
     Account,
@@ -444,9 +445,8 @@ def is_known_limit(case: Case, window: Span, expiry: float, end: float, bound: f
         return True
     places = range(window.first, len(case.sorted) if window.over is None else window.over)
     for n in (n for n in places if n == window.first or case.sorted[n]["process"] == "nemesis"):
-        for name in (
-            case.snapshots[n].gray_faults() if window.gray and case.snapshots[n].conditions == window.gray else ()
-        ):
+        is_within = window.gray and without_sure(case.snapshots[n].conditions) == without_sure(window.gray)
+        for name in case.snapshots[n].gray_faults() if is_within else ():
             first = case.snapshots[n].faults[name].first
             before, value = case.snapshots[case.sorted.index(first) - 1], first["value"]
             aimed_at = value.get("targets") or value.get("hosts") or ()

@@ -22,6 +22,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.runs.member_changes import MemberChanges
+from onethrone.harness.runs.member_polls import MemberPolls
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems.interface import Timing
@@ -30,6 +31,7 @@ from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknow
 from onethrone.nemesis.faults import Fault, Request
 from onethrone.nemesis.schedule import Schedule
 from tests.support import lab_runs
+from tests.support.injectors import wait_for
 from tests.support.paths import ROOT
 
 HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
@@ -134,6 +136,21 @@ def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change:
     assert {outcome.split()[1] for outcome in servers.run(change)} == {"ok"}
     assert ", ".join(servers.calls) == calls
     assert servers.synced == [call.split()[1] for call in servers.calls if call.startswith("start")]
+
+
+@pytest.mark.usefixtures("brisk")
+def test_the_polls_notice_a_voter_that_the_system_drops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("onethrone.harness.runs.member_polls.RECHECK_S", 0.01)
+    servers = Servers(tmp_path)
+    polls = MemberPolls(HOSTS, lambda host: servers.lists(host), servers.monitor)
+    polls.on_invoke(lambda: None)
+    try:
+        wait_for(lambda: len(polls.lists()) == 3, "all list the decided members")
+        servers.config.roles["n3"] = "none"
+        wait_for(lambda: polls.lists()["n1"].voters == ("n1", "n2"), "n1 lists the others")
+    finally:
+        polls.stop()
+        servers.recorder.close()
 
 
 @pytest.mark.usefixtures("brisk")
