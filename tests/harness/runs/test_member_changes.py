@@ -142,7 +142,7 @@ def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change:
 def test_the_polls_notice_a_voter_that_the_system_drops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("onethrone.harness.runs.member_polls.RECHECK_S", 0.01)
     servers = Servers(tmp_path)
-    polls = MemberPolls(HOSTS, lambda host: servers.lists(host), servers.monitor)
+    polls = MemberPolls(HOSTS, servers.lists, servers.monitor)
     polls.on_invoke(lambda: None)
     try:
         wait_for(lambda: len(polls.lists()) == 3, "all list the decided members")
