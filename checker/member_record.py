@@ -215,11 +215,10 @@ class MemberRecord:
             message = f"{_name(change)} was still undecided at the end: {why}"
             reasons.append(Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent]))))
         learners = self.roles.joining & ~(self.roles.voters | self.roles.outsiders)  # a voter fails the recovery
-        for host in self._effects.hosts_in(learners) if self._followers_report else ():
-            reasons.append(
-                Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))
-            )
-        return reasons
+        return reasons + [
+            Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))
+            for host in self._effects.hosts_in(learners if self._followers_report else 0)
+        ]
 
     @property
     def contradiction(self) -> tuple[int, Reason] | None:

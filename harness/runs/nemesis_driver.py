@@ -465,13 +465,13 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     if resolved is None:
         return _arm_progress_line(op) if step == ARM else election.phases.get(op.value["phase"], op.value["phase"])
     short = f"{resolved.fault.id} {resolved.fault.kind}"
-    if op.type == "invoke":
+    kind, hosts = resolved.kind, list(resolved.hosts)
+    ends_change = (step, op.type) == (STOP, "ok") and kind.changes_members
+    if op.type == "invoke" or (ends_change and not resolved.effects):
         return ""
-    if (step, op.type) == (STOP, "ok") and resolved.kind.changes_members:  # only a server that returns is news
-        end = resolved.kind.describe(False, list(resolved.hosts), resolved.fault.params)
-        return f"{short}: {end}" if resolved.effects else ""
-    if step == CHANGE:
-        return f"{short}: {op.error or resolved.kind.describe_change(list(resolved.hosts))}"
+    if step == CHANGE or ends_change:
+        news = kind.describe(False, hosts, resolved.fault.params) if ends_change else kind.describe_change(hosts)
+        return f"{short}: {op.error or news}"
     if step == STOP:
         measured = describe_measurements(op.f, op.value["evidence"])
         return (

@@ -22,6 +22,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.runs.member_changes import MemberChanges
+from onethrone.harness.runs.member_polls import MemberPolls
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems.interface import Timing
@@ -30,6 +31,7 @@ from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknow
 from onethrone.nemesis.faults import Fault, Request
 from onethrone.nemesis.schedule import Schedule
 from tests.support import lab_runs
+from tests.support.injectors import wait_for
 from tests.support.paths import ROOT
 
 HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
@@ -144,6 +146,21 @@ def test_the_progress_says_what_is_awaited_and_who_replaces_whom(
     assert lines.index("f1.1 n4 is being added as a voter") < lines.index("f1.1 n4 is added as a voter")
     assert "f1 replace-member of n1 (leader) by n4: the voters are now n2, n3 and n4" in lines
     assert "f2 remove-member: n2 returns with its old data" in lines
+
+
+@pytest.mark.usefixtures("brisk")
+def test_the_polls_notice_a_voter_that_the_system_drops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("onethrone.harness.runs.member_polls.RECHECK_S", 0.01)
+    servers = Servers(tmp_path)
+    polls = MemberPolls(HOSTS, servers.lists, servers.monitor)
+    polls.on_invoke(lambda: None)
+    try:
+        wait_for(lambda: len(polls.lists()) == 3, "all list the decided members")
+        servers.config.roles["n3"] = "none"
+        wait_for(lambda: polls.lists()["n1"].voters == ("n1", "n2"), "n1 lists the others")
+    finally:
+        polls.stop()
+        servers.recorder.close()
 
 
 @pytest.mark.usefixtures("brisk")
