@@ -96,7 +96,8 @@ class Case:
         return n > 0 and len({len(one.members.those("decided")) for one in self.snapshots[n - 1 : n + 1]}) > 1
 
     def was_outsider(self, host: str, time: float) -> bool:
-        until = [snapshot for op, snapshot in zip(self.sorted, self.snapshots, strict=True) if op["time"] <= time]
+        greatest = accumulate((op["time"] for op in self.sorted), max)
+        until = [snapshot for now, snapshot in zip(greatest, self.snapshots, strict=True) if now <= time]
         return host in (until or self.snapshots[:1])[-1].roles.outsiders
 
     def after_a_contradiction(self, time: float) -> bool:
