@@ -478,8 +478,8 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         reasons |= checks.in_every_role(
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
-        if not (run.hosts.simulated or checks.has_changing_members(run, system)):
-            reasons = dict.fromkeys(member_rounds.MEMBER_KINDS, run_schedule.why_fixed_members(system)) | reasons
+        if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
+            reasons = dict.fromkeys(member_rounds.MEMBER_KINDS, why) | reasons
         if system.profile().lease and _has_default_fault_sets(plan):
             why = "not every candidate can have it; name it in [fault_sets] of your own to try"
             not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]

@@ -27,6 +27,7 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis import pairs
 from onethrone.nemesis.faults import KINDS, conflicts, kind_hint
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
+from onethrone.nemesis.kinds.members import MemberKind
 
 Server = TypeVar("Server", str, int)
 
@@ -70,8 +71,9 @@ def problems(plan: Plan) -> list[Problem]:
         result += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in unknown]
         unknown = [host for host in plan.nemesis.never if host not in names]
         result += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in unknown]
+        besides = f", besides {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
         result += [
-            Problem("ensemble" if key else "", key, message)
+            Problem("ensemble" if key else "", key, message + ("" if key else besides))
             for key, message in voter_problems(members, ensemble.observers, ensemble.groups, ensemble.weights)
             if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
@@ -229,17 +231,36 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
 
 def has_changing_members(plan: Plan, system: System) -> bool:
     """Whether servers can join and leave in a run of this plan."""
-    if plan.attach.enabled or plan.hosts.simulated or system.profile().candidates:
-        return False
-    return all(system.server(host).membership for host in host_names(plan))
+    return not why_fixed_members(plan, system)
+
+
+def why_fixed_members(plan: Plan, system: System) -> str:
+    """Why no server can join or leave in a run of this plan; empty if they can."""
+    if plan.attach.enabled:
+        return MemberKind.not_attached
+    if plan.hosts.simulated:
+        return "the members never change in a simulated run"
+    return next(filter(None, (why_no_membership(system, host) for host in host_names(plan))), "")
+
+
+def why_no_membership(system: System, host: str) -> str:
+    """Why the members cannot be changed through this host's server; empty if they can."""
+    profile = system.profile()
+    if profile.candidates:
+        return "the members never change in a run with a lease"
+    if profile.features.many_leaders:
+        return f"{profile.name} elects a leader for each group, and only the members of a single group can change"
+    if system.server(host).membership:
+        return ""
+    return f"{profile.name} does not say how its members change (docs/membership.md)"
 
 
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     profile, bug = system.profile(), plan.ensemble.bug
     result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan)]
-    if plan.hosts.spares and not has_changing_members(plan, system):
-        result.append(Problem("hosts", "spares", f"the members of {profile.name} cannot change, so none could join"))
+    if plan.hosts.spares and (why := why_fixed_members(plan, system)):
+        result.append(Problem("hosts", "spares", f"no server could join: {why}"))
     if plan.ensemble.observers and not profile.features.observers:
         result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.features.groups:

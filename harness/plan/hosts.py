@@ -25,6 +25,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
+from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.hosts import STATE_DIRECTORY
@@ -135,4 +136,7 @@ def spec_with_spares(hosts: HostsPlan) -> HostSpec:
         return spec
     if not spec.provisioned:
         raise UsageError(f"with {hosts.spares} spares, no member is left", where=spec.text, remedy="Name more hosts.")
+    if len(spec.names) + hosts.spares > HOSTS_MAX:
+        problem = f"{spec.text} and {plural(hosts.spares, 'spare host')} are more than {HOSTS_MAX} hosts"
+        raise UsageError(problem, remedy="Use fewer members or fewer spares, or reuse the hosts of removed servers.")
     return registry.parse(replace(spec, names=(*spec.names, *[""] * hosts.spares)).text)

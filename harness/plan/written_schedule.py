@@ -148,7 +148,9 @@ def _build(
     schedule = Schedule(faults=in_order, **{field_of[key].name: value for key, value in head.items()})
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
     if problems and hosts:  # without other mistakes, these are reported with a remedy (`run_schedule.check_roles`)
-        problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in schedule.unknown_hosts(hosts)]
+        spares = [f"n{len(hosts) + 1 + index}" for index in range(spares_needed(in_order, len(hosts)))]
+        unknown = schedule.unknown_hosts([*hosts, *spares])
+        problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in unknown]
     if len(problems) > PROBLEMS_MAX:
         problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
     if services and any(problem.key in _TARGET_KEYS for problem in problems):

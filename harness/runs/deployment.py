@@ -342,9 +342,12 @@ class Deployment:
         """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
 
         def run(argv: Sequence[str]) -> str:
-            remote = self._cluster.remotes[host]
+            remote, argv = self._cluster.remotes[host], self._moves.with_current_addresses(host, argv)
             command = remote.limited(deadline_s, *self._release_on[host].with_programs(host, argv))
-            result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
+            try:
+                result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
+            except DeadlinePassed:  # its message quotes all our wrappers
+                raise OutcomeUnknown(f"the command did not end within {deadline_s:g} s") from None
             if result.status != 0:
                 why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
                 error = OperationFailed if result.status == REFUSED else OutcomeUnknown

@@ -297,7 +297,7 @@ class MemberChanges:
         """Whether these servers are a majority of the voters after the step.  A server that joins does not count."""
         voters = set(step.before.voters) - {step.change.host}
         with self._monitor.lock:
-            is_decided = all(change.change != step.change.change for change in self._monitor.membership.undecided)
+            is_decided = not self._monitor.membership.is_undecided(step.change)
         return is_decided or 2 * len(voters & listing) > len(voters)
 
     def _until_deadline(self) -> Iterator[None]:

@@ -13,13 +13,14 @@ The rules:
 2.  A host stays cut off until every host has confirmed the book.  So no packet ever meets rules for another book.
 3.  The end of the fault starts the servers, and leaves the addresses as they are.  The hosts get their first ones
     back when their injectors end.
+4.  A host does not move if another server has its address, from its files or from a command that changed the members.
 """
 
 from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from onethrone.harness.hosts.injector_client import Answer
@@ -45,6 +46,15 @@ class Moves:
         self._faults: set[str] = set()
         self._outdated: set[str] = set()
         """The hosts that have not confirmed the book."""
+        self._pattern = re.compile(address_pattern(self._homes.values()))
+        self._in_commands: dict[str, set[str]] = {host: set() for host in self._homes}
+        """By host, the home addresses in the commands of `with_current_addresses`."""
+
+    def with_current_addresses(self, host: str, argv: Sequence[str]) -> list[str]:
+        """A command to run beside the host's server, with each home address replaced by where that host is now."""
+        self._in_commands[host].update(self._pattern.findall(" ".join(argv)))
+        current = {self._homes[name]: address for name, address in self._book.current(self._homes).items()}
+        return [self._pattern.sub(lambda match: current[match[0]], word) for word in argv]
 
     def handles(self, requests: Mapping[str, Request]) -> bool:
         """Whether these requests are a step of a move."""
@@ -96,10 +106,11 @@ class Moves:
 
     def _named(self) -> dict[str, set[str]]:
         """By host, the addresses that its server is configured with."""
-        pattern, named = re.compile(address_pattern(self._homes.values())), {}
+        named = {}
         for host, server in self._servers.items():
             files = [content.decode("latin-1") for content in server.read_files().values() if b"\0" not in content]
-            named[host] = set(pattern.findall(" ".join([*server.argv, *server.command.env.values(), *files])))
+            text = " ".join([*server.argv, *server.command.env.values(), *files])
+            named[host] = self._in_commands[host].union(self._pattern.findall(text))
         return named
 
     def _publish(self, deadline_s: float) -> dict[str, Answer]:

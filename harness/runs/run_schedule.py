@@ -22,7 +22,13 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
-from onethrone.harness.plan.checks import MIN_PARTICIPANTS, has_changing_members, in_every_role
+from onethrone.harness.plan.checks import (
+    MIN_PARTICIPANTS,
+    has_changing_members,
+    in_every_role,
+    why_fixed_members,
+    why_no_membership,
+)
 from onethrone.harness.plan.hosts import spares_of
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, hosts_of_services, system_of
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -218,20 +224,10 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
-        can_change = server.membership and not candidates and not system.profile().features.many_leaders
-        own[MEMBERS.name] = "" if can_change else why_fixed_members(system)
+        own[MEMBERS.name] = why_no_membership(system, name)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
     return capabilities
-
-
-def why_fixed_members(system: System) -> str:
-    profile = system.profile()
-    if profile.candidates:
-        return "the members never change in a run with a lease"
-    if profile.features.many_leaders:
-        return f"{profile.name} elects a leader for each group, and only the members of a single group can change"
-    return f"{profile.name} does not say how its members change (docs/membership.md)"
 
 
 def unused_backends(system: System, host: str) -> dict[str, str]:
@@ -356,11 +352,10 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
     """Why the system cannot make this change of members; empty if it can, or if the fault is none."""
     if not KINDS[fault.kind].changes_members:
         return ""
-    if plan.attach.enabled:
-        return KINDS[fault.kind].not_attached
+    if why := why_fixed_members(plan, system):
+        return why
     name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
-    if rules is None or not has_changing_members(plan, system):
-        return why_fixed_members(system)
+    assert rules is not None
     if (join := fault.params.get("join")) and join not in rules.joins_as:
         return f"no server joins {name} as a {join}; leave out `join`"
     reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED

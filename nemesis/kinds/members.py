@@ -34,7 +34,7 @@ from onethrone.nemesis.kinds.interface import (
     Params,
     Request,
 )
-from onethrone.nemesis.targets import REMOVED, SPARE, ClusterView
+from onethrone.nemesis.targets import REMOVED, SPARE, TARGETS, ClusterView
 
 PROCEDURE = "procedure"
 """The `by` of their requests, which no injector gets."""
@@ -140,7 +140,7 @@ class AddMember(MemberKind):
     def check_params(self, fault: Fault) -> None:
         super().check_params(fault)
         for name in (term.name for term in target_lists.parse(fault.targets)):
-            if not (name in (SPARE, REMOVED) or target_lists.host_of(name) or target_lists.reference_of(name)):
+            if name in TARGETS and name not in (SPARE, REMOVED):
                 raise FaultError("targets", f"{name} is a member already; use {SPARE}, {REMOVED}, a host or @ID")
 
 

@@ -47,7 +47,7 @@ def problems(table: MembershipTable, step_down: str) -> Iterator[Problem]:
         ("promote", table.promote or not table.add_learner, "makes a voter of the learner that add_learner has added"),
         ("add_learner", table.add_learner or not table.promote, "adds the learner that promote makes a voter"),
     ):
-        if not is_given:
+        if not is_given or str(is_given).isspace():
             yield Problem("membership", key, f"is missing: the command that {what}")
     if not (table.removes_leader or step_down):
         yield Problem("membership", "removes_leader", "needs step_down, the command that makes a leader step down")

@@ -47,6 +47,8 @@ CHECK_S = 0.05
 """Seconds between checks that the server still runs."""
 TAIL_BYTES = 1 << 20
 """How much of a file is searched for the last words of a command."""
+FLOOD_BYTES = 64 << 20
+"""A command that has printed more is killed, so that it cannot fill the disk."""
 NOT_RUN = (126, 127)
 """The shell's exit codes for a command that it cannot find or execute."""
 REASON_MAX = 150
@@ -80,7 +82,7 @@ class Attempt(NamedTuple):
 
 
 def attempt(commands: Commands, command: str, deadline: float) -> Attempt:
-    """Run a command until it ends, the deadline passes or the server exits."""
+    """Run a command until it ends or prints too much, the deadline passes, or the server exits."""
     argv = ["timeout", "-s", "KILL", f"{max(0.0, deadline - time.monotonic()) + 1:.3f}"]
     argv += commands.shell(command)
     with tempfile.TemporaryFile(dir=commands.base) as stdout, tempfile.TemporaryFile(dir=commands.base) as stderr:
@@ -88,6 +90,8 @@ def attempt(commands: Commands, command: str, deadline: float) -> Attempt:
             commands.chown(file.fileno())  # a command may open /dev/stderr again
         process = commands.spawn(argv, stdout=stdout, stderr=stderr, start_new_session=True)
         while process.poll() is None and time.monotonic() < deadline and commands.server_runs():
+            if sum(os.fstat(file.fileno()).st_size for file in (stdout, stderr)) > FLOOD_BYTES:
+                break
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(CHECK_S)
         code = process.poll()
@@ -187,10 +191,10 @@ def run(commands: Commands, within_s: float, command: str) -> None:
     last = last._replace(quoted=last.quoted[-REASON_MAX:])
     if last.code == REFUSED:
         raise Refused(last.quoted or "refused")
-    if last.code != 0:
-        raise StepFailed(f"the command failed {last.failure}")
     if len(last.stdout) > OUTPUT_MAX:
         raise StepFailed(f"the command printed more than {OUTPUT_MAX >> 10} KB")
+    if last.code != 0:
+        raise StepFailed(f"the command failed {last.failure}")
     sys.stdout.buffer.write(last.stdout)
 
 

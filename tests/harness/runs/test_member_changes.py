@@ -196,6 +196,14 @@ def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: A
         dry_run(plan)
 
 
+@pytest.mark.parametrize("options", [{"schedule": [{"kind": "remove-member"}]}, {"spares": 1}])
+def test_the_members_of_an_attached_cluster_never_change(options: Any, tmp_path: Path) -> None:
+    path = tmp_path / "plan.toml"
+    path.write_text('system = "etcd"\nattach.unit = "etcd.service"\nhosts.names = ["a", "b", "c", "d"]\n')
+    with pytest.raises(UsageError, match="its members are never changed"):
+        onethrone.run(plan=path, yes_i_own_these_hosts=True, results=tmp_path, **options)
+
+
 def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Path) -> None:
     schedule = ROOT / "examples/schedules/members-removed-returns.toml"
     result = lab_runs.onethrone("simulate", "--schedule", schedule, "--jobs", "1", "--results", tmp_path)

@@ -15,14 +15,17 @@ from onethrone.checker.schema import Reconfigure
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import run_schedule
-from onethrone.harness.runs.cluster import spec_with_services
+from onethrone.harness.runs.cluster import Cluster, spec_with_services
 from onethrone.harness.runs.dry_run import dry_run
+from onethrone.harness.runs.moves import Moves
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.systems.interface import Command, ServerSpec
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule
@@ -71,13 +74,34 @@ def test_a_run_gets_the_spares_that_its_schedule_needs(
     [
         ({"hosts": "a,b,c,d", "schedule": [ADD, ADD]}, "needs 2 spare hosts besides 3 members, and there are 4 hosts"),
         ({"hosts": "a,b,c", "spares": 3}, "no member is left"),
-        ({"hosts": "a,b,c,d", "spares": 2}, "at least 3 participants"),
-        ({"hosts": "lab:3", "spares": 1, "system": "onethrone"}, "the members of onethrone cannot change"),
+        ({"hosts": "a,b,c,d", "spares": 2}, "2 servers have a vote, besides 2 spare hosts"),
+        ({"hosts": "lab:3", "spares": 1, "system": "onethrone"}, "no server could join: onethrone does not say"),
+        ({"hosts": "lab:49", "schedule": [ADD, ADD]}, "lab:49 and 2 spare hosts are more than 50 hosts"),
     ],
 )
 def test_impossible_spares_are_refused(options: dict[str, Any], error: str, resources: contextlib.ExitStack) -> None:
     with pytest.raises(UsageError, match=error):
         planned(resources, **options)
+
+
+def test_a_spare_is_no_unknown_host_beside_another_mistake(tmp_path: Path) -> None:
+    path = tmp_path / "schedule.toml"
+    path.write_text('fault = [{ kind = "add-member" }, { kind = "kill", targets = "n4, n5", for = "soon" }]')
+    with pytest.raises(UsageError, match="no host 'n5'") as raised:
+        written_schedule.load(path, ("n1", "n2", "n3"))
+    assert "no host 'n4'" not in str(raised.value)
+
+
+def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> None:
+    homes = {"n1": "10.42.0.1", "n2": "10.42.0.2", "n3": "10.42.0.10"}
+    cluster = Cluster({}, {host: (home,) for host, home in homes.items()}, {}, {})
+    unused: Any = None
+    server = ServerSpec(identity="", command=Command((), "", ""), parser=unused)
+    moves = Moves(cluster, cast(Any, {}), dict.fromkeys(homes, server), "")
+    cluster.book.rotate(["n1", "n2"], homes)
+    command = moves.with_current_addresses("n1", ["ask", "10.42.0.1:7000 to add 10.42.0.2,10.42.0.10"])
+    assert command == ["ask", "10.42.0.2:7000 to add 10.42.0.1,10.42.0.10"]
+    assert "n1 have the address of n3" in moves.send_all({"n3": {"do": "move", "fault": "f1"}}, 1.0)["n3"].error
 
 
 def test_a_drawn_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(

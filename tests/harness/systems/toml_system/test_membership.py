@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -60,6 +61,17 @@ def test_the_commands_name_the_server_that_changes_and_their_exit_code_is_the_ou
     assert membership.members(server) == Members(("n1", "n2"), ("n3",))
 
 
+def test_a_command_that_prints_without_end_is_killed_before_its_deadline(create: Create) -> None:
+    servers = create(LEADS + TABLE.replace("cat members", "head -c 70000000 /dev/zero; sleep 600"))
+    membership, server = beside_n1(servers)
+    servers.start()
+    servers.wait_for(ProcessStarted)
+    began = time.monotonic()
+    with pytest.raises(OutcomeUnknown, match="printed more than"):
+        membership.members(server)
+    assert time.monotonic() - began < server.deadline_s - 1
+
+
 @pytest.mark.parametrize("output", ["", "n1 learner", "n1 n2 n9", "error: no leader"])
 def test_a_list_that_may_lack_a_member_is_no_answer(output: str) -> None:
     with pytest.raises(OutcomeUnknown):
@@ -95,6 +107,7 @@ def test_a_server_that_joins_on_a_used_host_starts_afresh_with_the_output_of_ini
     ("text", "message"),
     [
         ("[membership]\nadd = 'x'", "[membership] list: is missing"),
+        (TABLE.replace("cat members", " "), "[membership] list: is missing"),
         (TABLE + "add_learner = 'x'", "[membership] promote: is missing"),
         (TABLE + "start = 'x {member_id}'", "[membership] start: {member_id} has a value only in add"),
         (TABLE + "removes_leader = false", "[membership] removes_leader: needs step_down"),
