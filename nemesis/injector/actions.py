@@ -647,7 +647,9 @@ class PowerCutAction(Action):
         return server.syncs
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        fault_id, server, supervisor = request["fault"], self.host.server(request), self._supervisor(request)
+        fault_id, server = request["fault"], self.host.server(request)
+        is_resting = server.syncs is None and server.definition.get("syncs")  # it has not joined yet, or has left
+        supervisor = None if is_resting else self._supervisor(request)
         server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
         server.family.signal(signal.SIGSTOP)
         verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))
@@ -656,6 +658,8 @@ class PowerCutAction(Action):
         try:
             verified.update((yield from server.kill("kill")))
             self.host.update_watchdog()
+            if supervisor is None:
+                return {**verified, "backend": "snapshots", "lost_bytes": 0, "lost_files": 0}
             server.data_changed = True
             loss = yield from supervisor.ask("lose")
             if "error" in loss:
@@ -877,10 +881,13 @@ class SyncAction(Action):
 
     def apply(self, request: dict[str, Any]) -> Operation:
         server = self.host.server(request)
-        if server.syncs is None:
+        if not server.definition.get("syncs"):
             raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
         self.held[request["fault"]] = (server, "fails" in change)
+        server.sync_faults[request["fault"]] = change
+        if server.syncs is None:  # it has not joined yet, or has left
+            return {"backend": "seccomp", "filters": 0}
         return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
@@ -898,7 +905,9 @@ class SyncAction(Action):
         return verified
 
     def _end(self, fault_id: str) -> Operation:
-        supervisor = self.held[fault_id][0].syncs
+        server = self.held[fault_id][0]
+        server.sync_faults.pop(fault_id, None)
+        supervisor = server.syncs
         verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
         self.held.pop(fault_id, None)
         return verified

@@ -90,7 +90,9 @@ class ServerProcess:
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
         self.syncs: syncs.Syncs | None = None
-        """The supervisor of its syncs, from its first start on."""
+        """The supervisor of its syncs, from its first start until its `end`."""
+        self.sync_faults: dict[str, dict[str, Any]] = {}
+        """The faults of its syncs, by id.  They also hold for a new server that joins on this host."""
         self._started_at = 0.0
         self._output_offset = 0
         """Where the output of the current process begins."""
@@ -419,7 +421,7 @@ class ServerProcess:
                     in_container = bool(definition.get("container"))
                     environment.update(self.clock.anchored_environment() if in_container else self.clock.environment())
                 if definition.get("syncs"):
-                    self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition)
+                    self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition, self.sync_faults)
                 life = GuardedFamily(
                     self.syncs.wrapped(definition) if self.syncs else definition["argv"],
                     cwd=definition.get("cwd") or None,

@@ -40,9 +40,12 @@ main()
 
 
 class Syncs:
-    """Starts the supervisor, in a session of its own.  `run_folder` holds the server's data.  Raises OSError."""
+    """Starts the supervisor, in a session of its own.  Raises OSError.
 
-    def __init__(self, run_folder: str, definition: dict[str, Any]) -> None:
+    `run_folder` holds the server's data.  `faults` are in force from the start: by id, the fields of their `begin`.
+    """
+
+    def __init__(self, run_folder: str, definition: dict[str, Any], faults: dict[str, dict[str, Any]]) -> None:
         self.has_snapshots = bool(definition["syncs"].get("snapshots"))
         self._door = "onethrone-syncs-" + os.urandom(8).hex()
         self._ids = itertools.count()
@@ -63,6 +66,8 @@ class Syncs:
         if self.has_snapshots:  # the supervisor reads this before it lets the first wrapper go on
             follow = {"id": next(self._ids), "do": "follow", "folder": run_folder, "data": definition.get("data")}
             self._control.send(json.dumps(follow).encode())
+        for fault, change in faults.items():
+            self._control.send(json.dumps({"id": next(self._ids), "do": "begin", "fault": fault, **change}).encode())
         self._control.setblocking(False)
         self._spares.setblocking(False)
 

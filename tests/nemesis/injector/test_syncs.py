@@ -97,6 +97,21 @@ def doomed() -> Iterator[Server]:
 
 
 @pytest.mark.lab
+@pytest.mark.members
+def test_faults_hold_for_the_next_server_on_the_host(one: Ensemble, server: Server) -> None:
+    one.ask("n1", "syncs", fault="f1", delay_ms=60)
+    one.ask("n1", "stop", how="kill")
+    one.ask("n1", "syncs", fault="f2", delay_ms=40)
+    one.ask("n1", "power-off", fault="f3")
+    one.sh("n1", f": > {OUT}")
+    one.ask("n1", "start")
+    server.pid = one.ask("n1", "undo", fault="f3")["pid"]
+    server.results("up")
+    assert server.call("fsync")["fsync"][1] >= 0.1
+    assert [one.ask("n1", "undo", fault=fault)["syncs"] for fault in ("f1", "f2")] == [1, 1]
+
+
+@pytest.mark.lab
 def test_every_way_to_sync_is_held_for_the_sum_of_the_delays(one: Ensemble, server: Server) -> None:
     assert one.ask("n1", "syncs", fault="f1", delay_ms=60) == {"backend": "seccomp", "filters": 1}
     one.ask("n1", "syncs", fault="f2", delay_ms=40)
