@@ -5,7 +5,7 @@ known by its host, or only as "the one that f2 chose".  It is a *spare*, a *memb
 leader has been removed, nobody can tell before the run whether n1 is still a member.  The rules:
 
 1.  Only a member can be removed or replaced, and the last one cannot be removed.
-2.  A member cannot be added.
+2.  A member cannot be added.  Nor can a server join on a host that a permanent fault holds down.
 3.  The targets `spare` and `removed` need such a host.  A spare has no server to kill or pause.
 4.  What is unknown is possible.
 5.  A smaller schedule (`Schedule.only`) also lacks the faults that need one which it leaves out.  It has no fewer
@@ -76,12 +76,18 @@ def _change_kind(fault: Fault) -> MemberKind | None:
     return kind if isinstance(kind, MemberKind) else None
 
 
+def _stops_server(fault: Fault) -> bool:
+    return KINDS[fault.kind].effect in ("down", "paused")
+
+
 class _Roster:
     """What is known of each server after the faults so far."""
 
     def __init__(self, hosts: Sequence[str], servers: int, voters_min: int) -> None:
         self._status = {host: _MEMBER if index < servers else SPARE for index, host in enumerate(hosts)}
         self._aimed: dict[str, list[str]] = {}
+        self._held: dict[str, str] = {}
+        """By server, the permanent fault that keeps it from running."""
         self._count, self._removed, self._voters_min = servers, 0, voters_min
 
     def take(self, fault: Fault) -> str:
@@ -99,6 +105,8 @@ class _Roster:
             return why
         if kind and servers:
             servers = self._change(fault, kind, servers[0])
+        if fault.for_s is None and _stops_server(fault):
+            self._held |= dict.fromkeys(servers, fault.id)
         self._aimed[fault.id] = servers
         return ""
 
@@ -118,7 +126,7 @@ class _Roster:
         return [_CHOSEN + choice]
 
     def _refusal(self, fault: Fault, kind: MemberKind | None, servers: Sequence[str]) -> str:
-        needs_server = kind.removes if kind else KINDS[fault.kind].effect in ("down", "paused")
+        needs_server = kind.removes if kind else _stops_server(fault)
         for server in servers:
             status, name = self._status.get(server), fault.targets if server.startswith(_CHOSEN) else server
             if status is None and target_lists.name_of(server) == server:
@@ -127,6 +135,8 @@ class _Roster:
                 return f"{name} is a spare host, which no earlier fault adds"
             if kind and status == (REMOVED if kind.removes else _MEMBER):
                 return f"{name} is {'removed' if kind.removes else 'a member'} already"
+            if kind and kind.adds and not kind.takes_spare(fault) and (holder := self._held.get(server)):
+                return f"no server can start on {name} while {holder} lasts; give {holder} a length, or use a spare"
         if kind and not kind.adds and self._count <= self._voters_min:
             return "it would remove the last member" if self._count == 1 else f"it would leave only {self._count - 1}"
         return "no spare host is left" if kind and kind.takes_spare(fault) and not self._having(SPARE) else ""

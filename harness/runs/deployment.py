@@ -324,7 +324,10 @@ class Deployment:
             command = remote.limited(deadline_s, *release.with_programs(host, spec.before_join))
             remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
         self._resting.discard(host)
-        self._request_all({host: Request(do="start")}, deadline_s)
+        answer = self._injectors.send_all({host: Request(do="start")}, deadline_s)[host]
+        answer.expect()
+        if faults := answer.verified.get("held_down_by"):
+            self._monitor.log(f"the new server on {host} starts at the end of {', '.join(faults)}")
 
     def leave(self, host: str, deadline_s: float) -> None:
         """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from onethrone.harness import UsageError
 from onethrone.harness.plan.written_schedule import complete
 from onethrone.nemesis.faults import Fault, When, resolve
+from onethrone.nemesis.possible_changes import impossible
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Arm, AwaitTurn, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView
@@ -51,6 +52,20 @@ def test_a_change_that_makes_no_sense_is_refused(fault: dict[str, Any], error: s
 def test_a_schedule_counts_its_members_and_its_spares(faults: list[Any], servers: int, spares: int) -> None:
     schedule = complete(faults, servers=0, seed=0)
     assert (schedule.servers, schedule.spares) == (servers, spares)
+
+
+@pytest.mark.parametrize(
+    ("length", "changes", "refused"),
+    [
+        ({}, [REPLACE | {"targets": "@f1", "onto": "same"}], ["f2"]),
+        ({}, [REMOVE | {"targets": "@f1"}, ADD | {"targets": "removed"}], ["f3"]),
+        ({}, [REPLACE | {"targets": "@f1"}, REPLACE | {"onto": "same"}], []),
+        ({"for": 9}, [REPLACE | {"targets": "@f1", "onto": "same"}], []),
+    ],
+)
+def test_no_server_joins_on_a_host_that_stays_down(length: Any, changes: list[Any], refused: list[str]) -> None:
+    schedule = complete([{"kind": "kill", "targets": "leader", **length}, *changes], servers=3, seed=0)
+    assert list(impossible(schedule.faults, 3)) == refused
 
 
 def test_a_fault_after_a_change_waits_for_convergence() -> None:
