@@ -884,7 +884,7 @@ class SyncAction(Action):
         if not server.definition.get("syncs"):
             raise Refused("%s was not started with a supervisor of its syncs (server: syncs)" % server.name)
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
-        self.held[request["fault"]] = (server, "fails" in change)
+        self.held[request["fault"]] = (server, "fails" in change, server.syncs)
         server.sync_faults[request["fault"]] = change
         if server.syncs is None:  # it has not joined yet, or has left
             return {"backend": "seccomp", "filters": 0}
@@ -893,22 +893,24 @@ class SyncAction(Action):
     def undo(self, fault_id: str, retry: bool) -> Operation:
         if fault_id not in self.held:
             return {}
-        server, fails = self.held[fault_id]
+        server, fails, _ = self.held[fault_id]
         verified = yield from self._end(fault_id)
         if ways := untrapped_ways(server.pids()):
             verified["untrapped"] = ways
         until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if fails and verified.get("syncs") else 0)
         while server.proc is not None and time.monotonic() < until:
             yield 0.01
-        if not any(fails for _, fails in self.held.values()):
+        if not any(fails for _, fails, _ in self.held.values()):
             verified.update((yield from restart_exited(self.host)))
         return verified
 
     def _end(self, fault_id: str) -> Operation:
-        server = self.held[fault_id][0]
+        server, _, first = self.held[fault_id]
         server.sync_faults.pop(fault_id, None)
         supervisor = server.syncs
         verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
+        if first not in (None, supervisor) and not verified.get("syncs"):
+            verified.pop("syncs", None)  # it may have met those of the server before
         self.held.pop(fault_id, None)
         return verified
 
