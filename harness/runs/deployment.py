@@ -324,7 +324,10 @@ class Deployment:
             command = remote.limited(deadline_s, *release.with_programs(host, spec.before_join))
             remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
         self._resting.discard(host)
-        self._request_all({host: Request(do="start")}, deadline_s)
+        answer = self._injectors.send_all({host: Request(do="start")}, deadline_s)[host]
+        answer.expect()
+        if faults := answer.verified.get("held_down_by"):
+            self._monitor.log(f"the new server on {host} starts at the end of {', '.join(faults)}")
 
     def leave(self, host: str, deadline_s: float) -> None:
         """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""
@@ -342,9 +345,12 @@ class Deployment:
         """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
 
         def run(argv: Sequence[str]) -> str:
-            remote = self._cluster.remotes[host]
+            remote, argv = self._cluster.remotes[host], self._moves.with_current_addresses(host, argv)
             command = remote.limited(deadline_s, *self._release_on[host].with_programs(host, argv))
-            result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
+            try:
+                result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
+            except DeadlinePassed:  # its message quotes all our wrappers
+                raise OutcomeUnknown(f"the command did not end within {deadline_s:g} s") from None
             if result.status != 0:
                 why = " ".join(masking.masked(result.stderr[-QUOTED_BYTES:].decode(errors="replace")).split())
                 error = OperationFailed if result.status == REFUSED else OutcomeUnknown
