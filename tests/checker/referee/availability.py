@@ -236,7 +236,7 @@ def availability(case: Case) -> str:
         if is_excused(case, span, expiry, time, convergence_bound(case))
     ]
     ran_out: list[float] = []
-    unknown, untested = "failed" in recoveries, "untried" in recoveries
+    unknown, untested, met_limit = "failed" in recoveries, "untried" in recoveries, False
     for window, gap in gaps:
         expiries = service.expiries(window, gap, convicted)
         conditions = None if isinstance(window.conditions, str) else window.conditions
@@ -246,6 +246,8 @@ def availability(case: Case) -> str:
                 ran_out.append(expiry)
             elif not case.ensemble.has_sizes or case.of_time([expiry], unknown=False, tested=True) != INVALID:
                 unknown = True
+            else:
+                met_limit = True  # which has tested the promise, whatever else happened
         stretch = Stretch(
             window.members or frozenset(case.snapshots[window.places[0]].roles.voters), gap, window.failed, limited
         )
@@ -255,5 +257,5 @@ def availability(case: Case) -> str:
                 one.time[0] > gap[0] + service.bound - service.timeout for one in service.failures(window, gap)
             )
     unknown |= untested and service.states_timeout
-    verdict = case.of_time(ran_out, unknown=unknown, tested=not untested and any(recoveries))
+    verdict = case.of_time(ran_out, unknown=unknown, tested=met_limit or (not untested and any(recoveries)))
     return case.unless_damage(verdict, ran_out) if verdict == INVALID else verdict
