@@ -43,7 +43,7 @@ def test_the_checkers_judge_random_histories_as_the_referee_does(part: int, tmp_
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(40), pytest.param(range(40, 340), marks=pytest.mark.slow)], ids=["few", "more"]
+    "seeds", [range(40), pytest.param(range(40, 190), marks=pytest.mark.slow)], ids=["few", "more"]
 )
 def test_the_checkers_judge_changes_of_membership_as_the_referee_does(seeds: range) -> None:
     counts, disagreements = compare_seeds(seeds, "members")

@@ -30,7 +30,7 @@ def steps_of_valid_run(system: str, schedule: Path, seed: int, results: Path) ->
     return [(op.type, op.value["action"]) for op in ops]
 
 
-@pytest.mark.system
+@pytest.mark.members
 def test_an_observer_is_promoted_and_replaces_the_leader_of_zookeeper(tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.toml"
     schedule.write_text('fault = [{ kind = "replace-member", targets = "leader", join = "learner" }]')
@@ -38,7 +38,7 @@ def test_an_observer_is_promoted_and_replaces_the_leader_of_zookeeper(tmp_path: 
     assert steps == [("ok", "add-learner"), ("ok", "promote"), ("ok", "remove")]
 
 
-@pytest.mark.system
+@pytest.mark.members
 def test_the_server_that_made_an_ovsdb_cluster_joins_it_again_with_empty_data(tmp_path: Path) -> None:
     schedule = tmp_path / "schedule.toml"
     schedule.write_text('fault = [{ kind = "replace-member", targets = "n1", onto = "same" }]')
