@@ -71,9 +71,9 @@ class GrowingServer(ClaimantServer):
 
     def tick(self, now: float) -> None:
         if self.role == "LEADING":
-            heard = {peer for peer, at in self.last_response.items() if now - at <= 2 * SILENCE_S}
+            responsive = {peer for peer, at in self.last_response.items() if now - at <= 2 * SILENCE_S}
             has_left = self.name not in self.peers and self.is_majority(self.answered)
-            if has_left or not self.is_majority(heard | {self.name}):
+            if has_left or not self.is_majority(responsive | {self.name}):
                 self.drop_leader(now)
             else:
                 self.send_all("beat")

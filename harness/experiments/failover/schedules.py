@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import chain
 
 import msgspec
@@ -209,33 +209,29 @@ def _replacement_params(plan: Plan) -> dict[str, str]:
 
 def _replacement_schedule(plan: Plan, names: Sequence[str], number: int) -> Schedule:
     params = _replacement_params(plan)
-    return Schedule.in_sequence(
+    return _in_sequence(
         (
             msgspec.structs.replace(hit, params=params, after=CONVERGED, until=CONVERGED)
             for hit in _shuffled(names, number, REST_S, JITTER_S)
         ),
         seed=number,
         servers=len(host_names(plan)),
-        warm_up_s=WARM_UP_S,
-        lead_in_s=REST_S,
-        rest_s=REST_S,
-        majority_recovery_s=RECOVERY_S,
-        full_recovery_s=RECOVERY_S,
         until=CONVERGED,
     )
 
 
 def _schedule(names: Sequence[str], number: int, servers: int, for_s: float) -> Schedule:
-    return Schedule.in_sequence(
-        _shuffled(names, number, for_s, JITTER_S),
-        seed=number,
-        servers=servers,
-        warm_up_s=WARM_UP_S,
-        lead_in_s=REST_S,
-        rest_s=REST_S,
-        majority_recovery_s=RECOVERY_S,
-        full_recovery_s=RECOVERY_S,
-    )
+    return _in_sequence(_shuffled(names, number, for_s, JITTER_S), seed=number, servers=servers)
+
+
+_in_sequence = partial(
+    Schedule.in_sequence,
+    warm_up_s=WARM_UP_S,
+    lead_in_s=REST_S,
+    rest_s=REST_S,
+    majority_recovery_s=RECOVERY_S,
+    full_recovery_s=RECOVERY_S,
+)
 
 
 def _shuffled(names: Sequence[str], seed: int, for_s: float, jitter_s: float) -> list[Fault]:
