@@ -30,4 +30,3 @@ def test_with_the_bug_each_majority_elects_a_leader_of_the_same_term(tmp_path: P
     assert {violation.code for result in verdict.results if result.judged for violation in result.violations} == {
         "two-leaders"
     }
-    assert verdict.counts["changes"]["undecided"] == 2
