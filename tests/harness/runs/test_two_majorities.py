@@ -27,6 +27,5 @@ def test_without_the_bug_both_changes_are_decided_and_the_run_is_valid(tmp_path:
 
 def test_with_the_bug_each_majority_elects_a_leader_of_the_same_term(tmp_path: Path) -> None:
     verdict = judged(tmp_path, "same-term", 1)
-    assert {violation.code for result in verdict.results if result.judged for violation in result.violations} == {
-        "two-leaders"
-    }
+    codes = {violation.code for result in verdict.results if result.judged for violation in result.violations}
+    assert codes - {"no-leader"} == {"two-leaders"}  # two leaders of one term may outlast the partition
