@@ -448,6 +448,11 @@ class ClusterState(ServerStates):
         reported = max(times.not_before for times in self._report_times.values())
         return min(self.now, max(self.fault_state.ended, self.fault_state.last_step, reported))
 
+    @property
+    def bounds_end(self) -> int:
+        """The time, in ns, after which no bound runs: the `horizon`, or the start of our own shutdown."""
+        return min(self.horizon, self.fault_state.shutdown_at)
+
     def earliest(self, op: Op) -> int:
         """Returns the earliest time of a report, in ns, given that it followed its server's earlier states."""
         times = self._report_times.get(op.process)

@@ -93,7 +93,7 @@ class WaitingStretch:
         Returns:
             None if it does; otherwise the reason why the promise is unknown.
         """
-        since, until = self.since, min(self.until, cluster.horizon)
+        since, until = self.since, min(self.until, cluster.bounds_end)
         bound_ns = cluster.fault_state.grown(bound_ns, self.hosts, since, until)
         length_ns = sum(wait.waited_ns for wait in waits(since, until, self.brief, bound_ns))
         if length_ns <= bound_ns:

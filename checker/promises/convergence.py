@@ -446,7 +446,7 @@ class Convergence:
     def _judge(self, window: Window, now: int, op_index: int | None, ending: str) -> None:
         """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
         cluster, tally = self.cluster, self._tally(window)
-        until = min(now, cluster.horizon)
+        until = min(now, cluster.bounds_end)
         if until - window.leaderless_since <= min(tally.longest_ns, self.bound_ns):
             return
         suspect = LeaderlessPeriod(window, until)

@@ -179,7 +179,7 @@ class SteppingDown:
                 stretch.in_doubt, stretch.code = f"its state was not shown; check {self._source}", "not-reported"
 
     def _judge(self, loss: QuorumLoss, until: int, ops: list[int], now: int) -> None:
-        loss.until, loss.until_ops, loss.stretch.until = min(until, loss.until), ops, now
+        loss.until, loss.until_ops, loss.stretch.until = min(until, loss.until, self.cluster.bounds_end), ops, now
         if max(loss.until - loss.since, now - loss.stretch.since) <= self.bound_ns:
             if loss.until - loss.since > self.longest_ns:
                 self.longest_ns = max(self.longest_ns, self._waited_ns(loss))

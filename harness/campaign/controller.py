@@ -14,21 +14,22 @@ ensemble that found it, before its next run (`harness.campaign.host_shrink`).
 The rules:
 
 1.  Every job is in the journal before it starts, and is counted there once (`harness.campaign.journal`).
-2.  A run in which the harness fails counts as a run. A worker whose runs keep failing like that backs off, longer each
-    time, up to `BACKOFF_MAX_S`.
+2.  A worker whose runs keep failing in the harness backs off, longer each time, up to `BACKOFF_MAX_S`.
 3.  No run starts unless the disk has room for the largest so far. If the disk fills up anyway, all children are
-    stopped, and the reserved space (`BALLAST`) is released for the last entries of the journal.
+    stopped. The session waits for room until its time is up, unless it had none to begin with.
 4.  Every target gets its first run before anything is repeated. After that, no run starts that would not finish in
     time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
-5.  A run that is unknown because of its hosts is repeated, with the same seed. The repeat counts instead.
+5.  A run that was lost (`harness.campaign.host_run`) is repeated, with the same seed. The repeat counts instead.
 6.  A run that the campaign aborted counts for nothing, and is the first that the next session runs.
 7.  Some fast runs with an unconfirmed violation are repeated at the user's settings (`harness.campaign.fast_findings`).
+8.  Time in which the controller stood still counts toward no deadline, nor toward the length of the session.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import shutil
 import time
@@ -40,7 +41,7 @@ from types import FrameType
 
 import msgspec
 
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.batch import abandon
@@ -51,10 +52,11 @@ from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, local_ensembles, run_lengths_s, run_plan, spec_of
 from onethrone.harness.campaign.remote.machines import JobLost, Machine, Machines, RemoteJob
 from onethrone.harness.campaign.rotation import targets_on
-from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
+from onethrone.harness.campaign.state import MB, CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
+from onethrone.harness.common.standstill import RunningClock
 from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
@@ -66,12 +68,14 @@ from onethrone.harness.series.runner import with_schedule
 POLL_S = 0.1
 STATUS_S = 0.5
 HEARTBEAT_S = 30.0
+DISK_CHECK_S = 1.0
+DISK_FULL = "the disk is full"
 OVERTIME_S = 900.0
 """Extra seconds for repeats and follow-ups after the time is up."""
 REPORT_S = 300.0
 """Deadline for writing the report."""
 TRIES = 3
-"""Maximum number of times that a batch is started without finishing a seed."""
+"""Maximum number of times that a batch is started without finishing a seed, or a judge without a result."""
 LOSSES_MAX = 3
 """A job that was lost this often stays on this machine, since it may be what ruins the others."""
 
@@ -113,6 +117,14 @@ class Worker:
     progress_bytes: int = -1
     """Size of `seeds.jsonl` when its batch was last started."""
 
+    def takes_runs(self, now: float) -> bool:
+        return self.kind != "follow" and now >= self.shared.backoff_until
+
+    @property
+    def runs_on_hosts(self) -> bool:
+        """Whether its child is a run on hosts.  Any other child can be started again, and goes on where it was."""
+        return self.pending is not None and self.pending.job.kind == "hosts" and not self.judging
+
 
 class Controller:
     """One session of a campaign.  `run` returns when the time is up, or it has to stop."""
@@ -135,17 +147,16 @@ class Controller:
         self._launcher = Launcher(folder, plan)
         self._machines = Machines(scheduler, folder, plan, self._on_machine_change)
         self.state = CampaignState(folder, plan, log, trust)
-        self.state.on_full = self._on_disk_full
+        self._clock = RunningClock()
         self._notifier = Notifier(self.state, log)
-        self._started_at = time.monotonic()
+        self._started_at = self._clock.now()
         self._stop_reason = ""
         """Why no more runs start; empty while they do."""
         self._signals = self._signals_seen = 0
         self._disk_full = False
-        """The disk is full. The next session counts whatever this one cannot."""
-        self._heartbeat_at = self._status_at = 0.0
+        self._heartbeat_at = self._status_at = self._disk_checked_at = -math.inf
         self._report: ChildProcess | None = None
-        self._report_at = time.monotonic() + plan.report_s
+        self._report_at = self._clock.now() + plan.report_s
         self.workers = _workers_on_hosts(plan)
         self.workers += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
         if not plan.simulator.processes:
@@ -168,11 +179,13 @@ class Controller:
 
     def run(self) -> Totals:
         """Run until the time is up. Raises HarnessError if the journal cannot be written."""
-        self._started_at = time.monotonic()
+        self._started_at = self._clock.now()
         with self._signals_handled():
             try:
                 self._begin_session()
                 self._recover()
+                if no_room := self._no_room():  # somebody is there to read it
+                    self._halt(no_room)
                 while self._poll():
                     time.sleep(POLL_S)
                 self._give_up_shrinking()
@@ -189,7 +202,8 @@ class Controller:
         """One round of the main loop. False when the session is done."""
         self._handle_signals()
         self._check_clock()
-        self._stop_if_full("hosts" if self.plan.hosts.ensembles else "simulate")
+        if self._clock.now() - self._disk_checked_at >= DISK_CHECK_S:
+            self._check_disk()
         self._machines.poll()
         for worker in self.workers:
             if worker.child is not None:
@@ -204,7 +218,7 @@ class Controller:
         return busy or not (self._stop_reason and not self._follow_ups_left())
 
     def _show_status(self) -> None:
-        now = time.monotonic()
+        now = self._clock.now()
         if now - self._status_at < STATUS_S:
             return
         self._status_at, elapsed_s = now, now - self._started_at
@@ -222,7 +236,7 @@ class Controller:
         if job is None or job.kind != "hosts":
             return 0.0 if worker.kind == "follow" or worker.shared.out_of_time else self._left_s()
         run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s.get(job.target, 0.0) + OVERHEAD_S
-        rest_s = max(0.0, worker.started_at + run_s - time.monotonic())
+        rest_s = max(0.0, worker.started_at + run_s - self._clock.now())
         return rest_s if self._left_s() - rest_s < run_s else self._left_s()
 
     def _handle_signals(self) -> None:
@@ -238,22 +252,16 @@ class Controller:
                         worker.child.stop(INTERRUPTED)
 
     def _check_clock(self) -> None:
-        now = time.monotonic()
-        if now - self._heartbeat_at >= HEARTBEAT_S:
+        now = self._clock.now()
+        if now - self._heartbeat_at >= HEARTBEAT_S and not self._disk_full:
             self._heartbeat_at = now
             self.state.append("alive", rss_mb=_rss_mb(), free_mb=round(self.state.free() / MB))
         if not self._stop_reason and now - self._started_at >= self._length_s:
-            self._halt(TIME_UP)
+            self._halt(self.state.totals.no_room or TIME_UP)
         if self._stop_reason == TIME_UP and now - self._started_at >= self._length_s + OVERTIME_S:
             for worker in self.workers:
                 if worker.child is not None and worker.pending is not None and not worker.pending.job.is_run:
                     worker.child.stop("the campaign's time is up")
-
-    def _stop_if_full(self, kind: str) -> None:
-        why = "" if self._stop_reason else self.state.too_full(kind)
-        if why:
-            self._disk_full = self._disk_full or self.state.free() < BALLAST_BYTES
-            self._halt(why)
 
     def _poll_child(self, worker: Worker) -> None:
         assert worker.child is not None
@@ -264,7 +272,9 @@ class Controller:
             return
         if code is not None:
             child, worker.child = worker.child, None
-            self._on_exit(worker, code, child.why)
+            self._check_disk()
+            is_disk = self._disk_full and (code not in exit_codes.JUDGED or not worker.runs_on_hosts)
+            self._on_exit(worker, code, child.why or (DISK_FULL if code and is_disk else ""))
 
     def _on_lost(self, worker: Worker, why: str) -> None:
         pending, worker.pending, worker.child = worker.pending, None, None
@@ -309,12 +319,12 @@ class Controller:
                     self.workers += [worker] if worker.child else []
 
     def _assign(self, worker: Worker) -> None:
-        now = time.monotonic()
+        now = self._clock.now()
         waiting = next((pending for pending in self.state.waiting if self._is_ready(pending, worker, now)), None)
         if waiting is not None:
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
-        elif not self._stop_reason and now >= worker.shared.backoff_until and worker.kind != "follow":
+        elif not (self._stop_reason or self.state.totals.no_room) and worker.takes_runs(now):
             shrinks = [
                 each for each in self._waiting_shrinks() if each.job.worker == worker.name and not worker.machine
             ]
@@ -359,8 +369,9 @@ class Controller:
         too_long = {target for target in expected_s if expected_s[target] > self._left_s()}
         worker.shared.out_of_time = too_long == expected_s.keys()
         if not worker.shared.out_of_time:
-            self._stop_if_full(worker.kind)
-            if not self._stop_reason:
+            if over_budget := self.state.over_budget():
+                self._halt(over_budget)
+            else:
                 self._start(worker, self.state.next_run(worker.kind, worker.name, too_long))
         elif all(other.kind == "follow" or (other.shared.out_of_time and not other.child) for other in self.workers):
             needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
@@ -378,11 +389,13 @@ class Controller:
 
     def _left_s(self) -> float:
         """Seconds until the time is up."""
-        return self._started_at + self._length_s - time.monotonic()
+        return self._started_at + self._length_s - self._clock.now()
 
     def _is_ready(self, pending: PendingJob, worker: Worker, now: float) -> bool:
         """Whether this worker may take a waiting job."""
         job = pending.job
+        if self._disk_full or (self.state.totals.no_room and not pending.exited):
+            return False
         if worker.machine and (not job.is_run or pending.exited or pending.losses >= LOSSES_MAX):
             return False
         if job.kind == "hosts":
@@ -401,13 +414,15 @@ class Controller:
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
-            pending.job.is_repeat or pending.losses or not (pending.job.is_run or pending.job.shrinks_on_hosts)
+            pending.job.is_repeat
+            or pending.losses
+            or (pending.exited if pending.job.is_run else not pending.job.shrinks_on_hosts)
             for pending in self.state.waiting
         )
 
     def _is_overtime(self) -> bool:
         """Whether the time is up for new runs, but not yet for repeats and follow-ups."""
-        return self._stop_reason == TIME_UP and time.monotonic() - self._started_at < self._length_s + OVERTIME_S
+        return self._stop_reason == TIME_UP and self._clock.now() - self._started_at < self._length_s + OVERTIME_S
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
@@ -415,9 +430,13 @@ class Controller:
         """Start a child for the job: the job itself, or the judge of a run on hosts that has exited."""
         job = pending.job
         worker.pending = pending
+        self._check_disk()
+        if self._disk_full:
+            self._postpone(worker)
+            return
         worker.judging = judge or (pending.exited and job.kind == "hosts")
         if not judge:
-            worker.started_at = time.monotonic()
+            worker.started_at = self._clock.now()
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
         try:
             folder.mkdir(parents=True, exist_ok=True)
@@ -484,16 +503,17 @@ class Controller:
         return with_schedule(run.with_key(speedup.KEY, 1.0), str(file)), schedule.expected_s
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
-        self.state.on_write_error(error)
+        self._check_disk()
         if self._disk_full:
-            worker.pending = None  # it stays planned, so the next session runs it
+            self._postpone(worker)
             return
         pending.exited, pending.code = True, exit_codes.HARNESS_FAILED
         pending.why = f"no process could be started: {error.strerror}"
         if pending.job.shrinks_on_hosts:
             self._count_shrink(worker, pending.job, pending.why)
         else:
-            self._count(worker, JobOutcome(unknown=1, harness=[self._problem(pending.job, pending.why)]))
+            problem = self._problem(pending.job, pending.why)
+            self._count(worker, JobOutcome(unknown=1, harness=[problem], lost=worker.runs_on_hosts))
 
     def _save_spec(self, job: Job, folder: Path) -> None:
         saved = {key: group.saved for key, group in self.state.totals.groups.items()}
@@ -505,17 +525,13 @@ class Controller:
         assert pending is not None
         job = pending.job
         folder = self.folder / "runs" / job.id
+        if why == DISK_FULL and not worker.runs_on_hosts:
+            self._postpone(worker)
+            return
         if job.is_run and not job.confirms and not (job.canary and job.kind == "simulate"):
-            worker.shared.took_s[job.target] = time.monotonic() - worker.started_at
+            worker.shared.took_s[job.target] = self._clock.now() - worker.started_at
         if worker.judging:
-            outcome = outcomes.load(folder)
-            if outcome is None and self._disk_full:
-                worker.pending = None
-                return
-            if outcome is None:
-                reason = why or exit_reason(code, folder, JUDGE_OUT)
-                outcome = JobOutcome(unknown=1, harness=[self._problem(job, f"it could not be judged: {reason}")])
-            self._count(worker, outcome)
+            self._on_judge_exit(worker, pending, folder, code, why)
         elif job.kind == "simulate":
             self._on_batch_exit(worker, pending, folder, code, why)
         else:
@@ -537,11 +553,23 @@ class Controller:
         else:
             self._start(worker, pending, judge=True)
 
+    def _on_judge_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
+        worker.tries += 1
+        if outcome := outcomes.load(folder):
+            self._count(worker, outcome)
+        elif worker.tries < TRIES and not why:  # the history may hold a violation
+            self._start(worker, pending, judge=True)
+        else:
+            problem = self._problem(
+                pending.job, f"it could not be judged: {why or exit_reason(code, folder, JUDGE_OUT)}"
+            )
+            self._count(worker, JobOutcome(unknown=1, harness=[problem]))
+
     def _wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """The injectors of a killed run heal their hosts after `heal_after_s`, and stop the servers as much later."""
         for worker in self.workers:
             if worker.name == job.worker and not spec_of(self.plan, worker.name).provisioned:
-                worker.shared.backoff_until = time.monotonic() + 2 * self.plan.heal_after_s + BACKOFF_S - silent_s
+                worker.shared.backoff_until = self._clock.now() + 2 * self.plan.heal_after_s + BACKOFF_S - silent_s
 
     def _on_shrink_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
         stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # if it was killed, its run is, too
@@ -550,7 +578,7 @@ class Controller:
         self._count_shrink(worker, job, exit_reason(code, logs) if failed else "")
 
     def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
-        took_s, worker.pending = time.monotonic() - worker.started_at, None
+        took_s, worker.pending = self._clock.now() - worker.started_at, None
         worker.shared.shrinking_s += took_s
         interrupted = self._stop_reason not in ("", TIME_UP)
         result = host_shrink.result_of(job, self.state.totals, self.folder, took_s, error, interrupted=interrupted)
@@ -573,7 +601,6 @@ class Controller:
                 return
             reason = why or exit_reason(code, folder)
             outcome = abandon(folder, pending.job, self._problem(pending.job, reason))
-        worker.tries, worker.progress_bytes = 0, -1
         self.state.append("end", id=pending.job.id, code=code, why=why)
         self._count(worker, outcome)
         for name in ("out", "log", SPEC):  # a campaign has thousands of batches
@@ -585,26 +612,44 @@ class Controller:
         """Count a finished run, and back off if the harness failed in it."""
         pending, worker.pending = worker.pending, None
         assert pending is not None
+        worker.tries, worker.progress_bytes = 0, -1
         self.state.count(pending.job, outcome)
         if worker.pool is not None:
             worker.pool.finished(outcome.starved)
         if pending.job.kind == "hosts":
-            failed, shared = bool(outcome.harness) and not outcome.invalid, worker.shared
-            shared.failures_in_a_row = shared.failures_in_a_row + 1 if failed else 0
-            if failed and pending.why != INTERRUPTED:
-                until = time.monotonic() + backoff_s(shared.failures_in_a_row)
+            shared = worker.shared
+            if not outcome.harness or outcome.invalid:
+                shared.failures_in_a_row = 0
+            elif (
+                worker.started_at >= shared.backoff_until or not shared.failures_in_a_row
+            ):  # side by side, they count once
+                shared.failures_in_a_row += 1
+                until = self._clock.now() + backoff_s(shared.failures_in_a_row)
                 shared.backoff_until = max(shared.backoff_until, until)
 
     # ---- the disk --------------------------------------------------------------------------------------------------
 
-    def _on_disk_full(self) -> None:
-        """Stop all children. The next session counts whatever this one cannot."""
-        self._disk_full = True
-        self._halt("the disk is full")
-        self._stop_reason = "the disk is full"
-        for worker in self.workers:
-            if worker.child is not None and not worker.judging:
-                worker.child.stop(INTERRUPTED)
+    def _no_room(self) -> str:
+        """Why the disk has no room for another job; empty if it has."""
+        return DISK_FULL if self.state.is_full() else self.state.low_space()
+
+    def _check_disk(self) -> None:
+        """See rule 3."""
+        why, was_full = self._no_room(), self._disk_full
+        self._disk_checked_at, self._disk_full = self._clock.now(), why == DISK_FULL
+        if (bool(why), self._disk_full) != (bool(self.state.totals.no_room), was_full):
+            self.state.append("disk", why=why)
+            if not self._stop_reason:
+                self._log(f"waiting for room: {why}" if why else "the disk has room again")
+        for worker in self.workers if self._disk_full else ():
+            if worker.child is not None:
+                worker.child.stop(DISK_FULL)
+
+    def _postpone(self, worker: Worker) -> None:
+        """Let the worker's job wait for room, in this session or the next."""
+        assert worker.pending is not None
+        self.state.waiting.append(worker.pending)
+        worker.pending = None
 
     # ---- start and finish ------------------------------------------------------------------------------------------
 
@@ -643,7 +688,7 @@ class Controller:
         self.state.waiting.append(pending)
 
     def _write_report(self) -> None:
-        now = time.monotonic()
+        now = self._clock.now()
         if self._report is not None:
             if self._report.poll() is not None:
                 self._report = None
@@ -652,20 +697,18 @@ class Controller:
             self._start_report()
 
     def _start_report(self) -> None:
-        try:
+        with contextlib.suppress(OSError):  # the command warns if the last report is missing
             (self.folder / ".report").mkdir(exist_ok=True)
             self._report = ChildProcess(
                 ["report", str(self.folder)], self.folder / ".report", self.plan.deadlines.end_s
             )
             self._report.allow(REPORT_S, "writing the report")
-        except OSError as error:
-            self.state.on_write_error(error)
 
     def _finish(self) -> None:
         """Log why the session ended, write the report, and call the webhook."""
         self._machines.close()
-        with contextlib.suppress(OSError, HarnessError):
-            self.state.append("over", why=self._stop_reason or "the controller failed")
+        no_room = self.state.totals.no_room if self._stop_reason == TIME_UP and self.state.waiting else ""
+        self.state.end_session(no_room or self._stop_reason or "the controller failed")
         if self._report is not None:
             self._report.wait()
         self._start_report()

@@ -1,15 +1,27 @@
-"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed."""
+"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed.
+
+A run is *lost* if it has no verdict through no fault of the system: its process was killed or hung, the harness or the
+hosts failed, the disk was full, or the machine stood still.  The rules:
+
+1.  A lost run adds to no figure, and its seed runs again (`harness.campaign.totals`).
+2.  A violation counts, however its run ended.  The times of a run that was disturbed do not.
+3.  A run that casts doubt on the system is not lost, since a repeat that goes well would hide the doubt.
+
+Example: a run is killed in its storm.  If two servers had led one epoch by then, it is invalid.  Otherwise it is lost.
+"""
 
 from __future__ import annotations
 
 import gzip
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
 from onethrone.checker.fast_runs import UNCONFIRMED
 from onethrone.checker.history import HistoryError
+from onethrone.checker.results import Reason, format_duration
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign import coverage
@@ -19,63 +31,68 @@ from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, Limited, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.series import pool
-from onethrone.harness.series.child import json_output
+from onethrone.harness.series.process import Ending, ending_of
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
 """The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
 
-ATTEMPTS_MAX = 3
-"""Maximum number of runs of a seed whose hosts make it unknown.  A night has thousands, and one unknown spoils it."""
 HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Codes of the reasons for which a run's hosts make it unknown."""
-SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "too-few-acts"})
-"""Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
+SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred"})
+"""Codes of the reasons that point at the system under test (rule 3)."""
 
 
 def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
     """Judge the run in a job's folder, and save the outcome there.
 
     Args:
-        ending: "complete"; "failed" if the harness failed; "late" if it missed a deadline; or "aborted" if the
-            campaign stopped it.
-        why: What failed, or which deadline it missed.
+        ending: "complete"; "failed" if it could not finish; or "aborted" if the campaign was interrupted.
+        why: What failed.
     """
     plan = read_plan(campaign / PLAN)
     job = read_spec(folder).job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))
-    outcome = JobOutcome()
     problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
-    hosts_failed = json_output(folder).get(HOSTS_FAILED) is True
-    codes: set[str] = set()
+    outcome, verdict, reported = JobOutcome(), None, ending_of(folder)
     if run is None or not _has_history(run):
         problem.why = why or "it left no history"
-        hosts_failed |= ending == "late"  # before the history begins, a run waits for nothing but its hosts
-        outcome.judged("unknown", aborted=ending == "aborted")
-        if ending != "aborted":
-            outcome.harness.append(problem)
     else:
         outcome.folder = problem.folder
         try:
             verdict = recheck(run)
         except (HistoryError, InvalidValue) as error:
-            problem.why = f"its history cannot be judged: {error}"
-            outcome.judged("unknown")
-            outcome.harness.append(problem)
-        else:
-            codes = {reason.code for reason in verdict.unknown}
-            _count(verdict, plan, job, ending, problem, outcome)
-            _add_extras(run, verdict, job, outcome)
-    by_hosts = (hosts_failed or bool(codes & HOST_REASONS)) and not codes & SYSTEM_REASONS
-    outcome.repeat = by_hosts and bool(outcome.unknown) and not job.canary and job.attempt < ATTEMPTS_MAX
-    outcome.starved = pool.starved(codes)
+            problem.why = why or f"its history cannot be judged: {error}"
+    reasons = verdict.unknown if verdict else []
+    is_broken = verdict is not None and verdict.valid is False
+    if ending == "aborted" and not is_broken:
+        outcome.aborted = 1
+    elif not is_broken and (cause := _cause_of_loss(problem.why, reported, reasons)):
+        outcome.unknown, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
+    elif verdict is None:
+        outcome.unknown, outcome.harness = 1, [problem]
+    else:
+        _count(verdict, plan, job, ending, problem, outcome)
+    if run is not None and verdict is not None:
+        is_disturbed = outcome.aborted or outcome.lost or outcome.harness or reported.stood_still_s
+        _add_extras(run, verdict, job, outcome, has_figures=not (is_disturbed or job.bug))
+    outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
+
+
+def _cause_of_loss(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str:
+    """Why a run without a violation is lost; empty if it is not.  `failure` is why it could not finish, if so."""
+    if reported.stood_still_s:  # that makes boots slow and reports late, so it comes first
+        return f"it was suspended or stopped for {format_duration(reported.stood_still_s)}"
+    if any(reason.code in SYSTEM_REASONS for reason in reasons):
+        return ""
+    by_hosts = next((reason.message for reason in reasons if reason.code in HOST_REASONS), "")
+    return by_hosts if reported.system_failed else failure or by_hosts
 
 
 def _has_history(run: Path) -> bool:
@@ -87,13 +104,8 @@ def _count(
     verdict: Verdict, plan: CampaignPlan, job: Job, ending: str, problem: JobProblem, outcome: JobOutcome
 ) -> None:
     complete = ending == "complete"
-    outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown", aborted=ending == "aborted")
-    outcome.summary, outcome.words = verdict.summary, verdict.words
-    if outcome.aborted:
-        return
+    outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown")
     outcome.note_checked(verdict)
-    if not job.bug:
-        outcome.longest = verdict.longest
     outcome.limited = Limited.of(verdict, outcome.folder)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
@@ -106,17 +118,20 @@ def _count(
         outcome.unknown, outcome.unconfirmed = 0, 1
     elif complete and verdict.valid == "unknown":
         outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
-    if ending in ("failed", "late"):
+    if ending == "failed":
         outcome.harness.append(problem)
 
 
-def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome) -> None:
-    """Add the coverage, write the report, and compact a passing run.  No error here changes the verdict."""
+def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_figures: bool) -> None:
+    """Add the figures, write the report, and compact a passing run.  No error here changes the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
+    outcome.summary, outcome.words = verdict.summary, verdict.words
+    if has_figures:
+        outcome.longest = verdict.longest
     with warn_on_error(f"{run}: its coverage cannot be counted"):
         outcome.system = system_and_version(run)
-        if not job.bug and not outcome.aborted:
+        if has_figures:
             outcome.coverage = coverage.read_history(run)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder

@@ -14,6 +14,7 @@ The format
 `count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
 `thin`         the folder of a run on hosts was removed: `id`, and the `bytes` that this freed
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
+`disk`         no job starts for want of room, and `why`; or with an empty `why`, there is room again
 `machine`      the Dask worker `name` takes runs, or `why` it does not
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`
@@ -29,11 +30,14 @@ Those of `harness.series.journal`, and:
     hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`. Only a run that left no history
     here, as on another machine, begins again.
 3.  Only `count` counts, and each id has one. A second one is an error that names the line.
+4.  While the disk is full, entries wait in memory, and no job starts.
 """
 
 from __future__ import annotations
 
+import contextlib
 import time
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
@@ -92,7 +96,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     guided: bool = False
     """The batch is a guided search."""
     repeats: str = ""
-    """The id of the run that this one repeats, because its hosts made it unknown."""
+    """The id of the run that this one repeats, because it was lost."""
     prefer: tuple[str, ...] = ()
     """The pairs at which a run on hosts aims (`harness.campaign.preference`)."""
     attempt: int = 1
@@ -138,12 +142,21 @@ class CampaignJournal(Journal):
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder / FILE)
+        self._unwritten: deque[dict[str, Any]] = deque()
 
     def write(self, kind: str, **fields: Any) -> dict[str, Any]:
-        """Append an entry, and return it.  Raises OSError, and then the file is unchanged."""
+        """Append an entry, and return it.  One that cannot be written now waits for the next `flush`."""
         entry = {"at": round(time.time(), 3), "what": kind, **fields}
-        self.append(entry)
+        self._unwritten.append(entry)
+        with contextlib.suppress(OSError):
+            self.flush()
         return entry
+
+    def flush(self) -> None:
+        """Write the entries that wait.  Raises OSError."""
+        while self._unwritten:
+            self.append(self._unwritten[0])
+            self._unwritten.popleft()
 
 
 def read(folder: Path) -> Iterator[dict[str, Any]]:

@@ -80,8 +80,7 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
         if row.word == "invalid" or has_errors:
             add_result(case, "failure", row.summary, row.folder)
         elif row.word == "repeated":
-            repeat = results.totals.repeats[job.id]
-            add_result(case, "skipped", f"{repeat}. {repeat.first.repeat}", row.folder)
+            add_result(case, "skipped", f"{results.totals.repeats[job.id]}.", row.folder)
         elif row.harness:
             add_result(case, "error", row.harness, row.folder, "harness")
         elif row.word == "unknown":

@@ -40,7 +40,7 @@ class Launcher:
     def judge(self, folder: Path, code: int, why: str) -> ChildProcess:
         """Start the judge of a run on hosts that exited with this code; `why` it was stopped, if it was."""
         if why:
-            ending = "aborted" if why == INTERRUPTED else "late"
+            ending = "aborted" if why == INTERRUPTED else "failed"
         elif code in exit_codes.JUDGED:
             ending = "complete"
         else:

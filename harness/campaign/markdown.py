@@ -31,7 +31,7 @@ def markdown(results: CampaignResults) -> str:
     if verdict.doubts:
         parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
     if totals.repeats:
-        repeats = [f"- {text(f'{repeat}. {repeat.first.repeat}')}" for repeat in latest_repeats(totals).values()]
+        repeats = [f"- {text(str(repeat))}." for repeat in latest_repeats(totals).values()]
         earlier = f"{len(totals.repeats) - len(repeats):,} earlier ones are left out."
         parts += ["### Repeated runs", "\n".join(repeats), earlier if len(totals.repeats) > len(repeats) else ""]
     return "\n\n".join(filter(None, parts)) + "\n"

@@ -4,7 +4,7 @@ Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harnes
 `aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
 It adds nothing to any sum but that of the disk space.
 If it had broken a promise by then, it is invalid, and counts like any other run.
-A run that hung, or in which the harness failed, is unknown and listed in `harness`.
+A *lost* run (`harness.campaign.host_run`) is unknown and listed in `harness`, until its repeat replaces it.
 
 Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and
 an expected failure never hides the same failure in a target that does not expect it.
@@ -258,17 +258,15 @@ class JobOutcome(Tally):
     coverage_points: dict[str, Amount] = msgspec.field(default_factory=dict, name="marks")
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers of a run on hosts themselves reported as wrong."""
-    repeat: bool = False
-    """The run is unknown because of its hosts, so it is to be repeated."""
+    lost: bool = msgspec.field(default=False, name="repeat")
+    """The run has no verdict through no fault of the system."""
     starved: bool = False
     """Its hosts may have lacked CPU time for that."""
 
-    def judged(self, valid: Valid, *, aborted: bool = False) -> None:
+    def judged(self, valid: Valid) -> None:
         """Count a run with this verdict."""
         if valid is False:
             self.invalid += 1
-        elif aborted:
-            self.aborted += 1
         elif valid is True:
             self.valid += 1
         else:

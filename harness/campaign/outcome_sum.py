@@ -41,7 +41,7 @@ class HostRunRow(msgspec.Struct):
     job: Job
     at: UnixTime
     word: str
-    """valid, invalid, unknown or aborted; or repeated: it was unknown because of its hosts, and its repeat counts."""
+    """valid, invalid, unknown or aborted; or repeated: it was lost, and its repeat counts."""
     seconds: Measure
     epochs: Amount
     faults: Amount
@@ -172,7 +172,7 @@ def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
 def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float) -> None:
     outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
     _add_problems(aggregate, job, counts, outcome, at)
-    if not job.canary:
+    if not (job.canary or counts.repeat):
         _add_to_system(aggregate, job, outcome)
         _add_times(aggregate.of(job.backend, job.target), counts, outcome.folder, at)
         _add_reported_errors(aggregate, job, outcome)
@@ -186,7 +186,9 @@ def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: o
     unknowns = [] if job.canary else outcome.unknowns
     failures = outcome.harness
     if counts.harness and not failures:
-        failures = [JobProblem("its outcome cannot be read", job.seed, f"runs/{job.id}")]
+        failures = [
+            JobProblem(counts.repeat or counts.given_up or "its outcome cannot be read", job.seed, f"runs/{job.id}")
+        ]
     for problems, new in ((aggregate.unknowns, unknowns), (aggregate.harness, failures)):
         problems += [
             RunProblem(job.id, job.target, p.why, p.seed, p.folder, p.log, at)

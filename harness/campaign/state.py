@@ -5,9 +5,11 @@ Every change goes into the journal first, and from there into the totals.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import itertools
 import os
+import tempfile
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
@@ -39,10 +41,12 @@ FIRST_BATCH = 50
 CANARY_SEEDS = 3
 CANARY_HOSTS_TRIES, CANARY_SIMULATED = 3, 9
 """Maximum number of runs in which to look for the canary at first."""
-EXPECTED_BYTES = {"hosts": 8 << 20, "simulate": 8 << 20}
+EXPECTED_BYTES = 8 << 20
 """Disk space that a job is assumed to need, until one needs more."""
 BALLAST, BALLAST_BYTES = ".ballast", 2 << 20
 """A file that reserves disk space for the last entries of the journal."""
+PROBE_BYTES = 256 << 10
+"""A disk that takes no file of this size is full."""
 MB = 1_000_000
 
 
@@ -58,8 +62,6 @@ class CampaignState:
         """Jobs that are planned and not started, or that the previous controller left."""
         self.counted = False
         """Whether a job was counted since the last report."""
-        self.on_full: Callable[[], None] = lambda: None
-        """Called when the disk is full, before the reserved space is released."""
         self._highlights: dict[str, retention.Highlights] = {}
         """Of the runs on disk, so that each outcome is read once."""
         self._log = log
@@ -71,48 +73,65 @@ class CampaignState:
 
     def open(self) -> None:
         """Reserve disk space for the last entries of the journal."""
-        try:
+        with contextlib.suppress(OSError):
             if not (self.folder / BALLAST).exists():
                 (self.folder / BALLAST).write_bytes(bytes(BALLAST_BYTES))
-        except OSError as error:
-            self.on_write_error(error)
+
+    def end_session(self, why: str) -> None:
+        """Release the reserved space, and write the last entries."""
+        with contextlib.suppress(OSError):
+            (self.folder / BALLAST).unlink()
+        self.append("over", why=why)
 
     def close(self) -> None:
-        (self.folder / BALLAST).unlink(missing_ok=True)
-        self._journal.close()
-        os.close(self._lock)
+        """Raises HarnessError if entries of the journal are lost."""
+        try:
+            self._journal.flush()
+        except OSError as error:
+            raise self._unwritable(error) from None
+        finally:
+            self._journal.close()
+            os.close(self._lock)
 
     def append(self, kind: str, **fields: Any) -> None:
-        """Append an entry to the journal, and add it to the totals.  Raises HarnessError if it cannot be written."""
+        """Append an entry to the journal, and add it to the totals."""
+        self.totals.feed(self._journal.write(kind, **fields))
+
+    def is_full(self) -> bool:
+        """Whether the disk takes no more.  It tries, since a quota does not show in the free space.
+
+        Raises HarnessError if the folder cannot be written for another reason.
+        """
         try:
-            entry = self._journal.write(kind, **fields)
+            self._journal.flush()
+            with tempfile.TemporaryFile(dir=self.folder) as probe:
+                probe.write(bytes(PROBE_BYTES))
         except OSError as error:
-            self.on_write_error(error)
-            try:
-                entry = self._journal.write(kind, **fields)
-            except OSError as again:
-                raise HarnessError(
-                    f"{self._journal.path}: the journal cannot be written: {again.strerror}",
-                    remedy="Free some space, then continue with `onethrone campaign --resume`.",
-                ) from None
-        self.totals.feed(entry)
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise self._unwritable(error) from None
+            return True
+        return False
 
-    def on_write_error(self, error: OSError) -> None:
-        """If the error means that the disk is full, stop the campaign and release the reserved space."""
-        if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            self.on_full()
-            (self.folder / BALLAST).unlink(missing_ok=True)
+    def _unwritable(self, error: OSError) -> HarnessError:
+        return HarnessError(
+            f"{self._journal.path}: the journal cannot be written: {error.strerror}",
+            remedy="Once it can, continue with `onethrone campaign --resume`.",
+        )
 
-    def too_full(self, kind: str) -> str:
-        """Why there is no room for another job as large as the largest of this kind; empty if there is."""
-        budget = self.plan.budget
-        more = max(EXPECTED_BYTES[kind], self.totals.largest.get(kind, 0))
-        free, used = self.free(), self.totals.kept_bytes
-        if free - more < budget.free_mb * MB:
-            return f"the disk has {free / MB:.0f} MB free, and {budget.free_mb:g} MB must stay free"
-        if used + more > budget.disk_mb * MB:
-            return f"the campaign keeps {used / MB:.0f} MB, and may keep {budget.disk_mb:g} MB"
-        return ""
+    def low_space(self) -> str:
+        """Why another job would leave too little of the disk free; empty if it would not."""
+        free, limit_mb = self.free(), self.plan.budget.free_mb
+        is_low = free - self._job_bytes() < limit_mb * MB
+        return f"the disk has {free / MB:.0f} MB free, and {limit_mb:g} MB must stay free" if is_low else ""
+
+    def over_budget(self) -> str:
+        """Why another job would make the campaign larger than its plan allows; empty if it would not."""
+        used, limit_mb = self.totals.kept_bytes, self.plan.budget.disk_mb
+        is_over = used + self._job_bytes() > limit_mb * MB
+        return f"the campaign keeps {used / MB:.0f} MB, and may keep {limit_mb:g} MB" if is_over else ""
+
+    def _job_bytes(self) -> int:
+        return max([EXPECTED_BYTES, *self.totals.largest.values()])
 
     def free(self) -> int:
         disk = os.statvfs(self.folder)
@@ -225,7 +244,8 @@ class CampaignState:
             label += f", repeats {job.repeats}" if job.repeats else ""
             label += f", repeats {job.confirms} at your own settings" if job.confirms else ""
             label += f", in place of {job.replaces}" if job.replaces else ""
-            verdict = outcome.word + (" because of its hosts, so it is repeated" if outcome.repeat else "")
+            verdict = "lost" if outcome.lost else outcome.word
+            verdict += ", so it is repeated" if job.id in self.totals.repeats else ""
             self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
         else:
             counts = ((outcome.valid, "valid"), (outcome.invalid, "invalid"), (outcome.unknown, "unknown"))
@@ -290,8 +310,7 @@ class CampaignState:
                 return
             try:
                 remaining_bytes = outcomes.archive(self.folder / "runs" / name)
-            except OSError as error:
-                self.on_write_error(error)
+            except OSError:  # the next run that is counted tries again
                 return
             self.append("thin", id=name, bytes=self.totals.kept[name].bytes - remaining_bytes)
 

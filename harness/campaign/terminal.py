@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # the controller reads no runs
     from onethrone.harness.campaign.results import CampaignResults
 
 SHOWN_MAX = 8
-"""Maximum number of systems in the status, and of failures in the result."""
+"""Maximum number of systems in the status, and of failures and lost runs in the result."""
 _HEADINGS = (
     ("", "", "", "", "longest time", "longest time", "longest"),
     ("verdict", "system", "failed", "elections", "without a leader", "without a write", "boot"),
@@ -32,7 +32,8 @@ def status(plan: CampaignPlan, totals: Totals) -> str:
         name = by_system.label(names[target], backend, by_system.speedups(plan).get(target, 1))
         lines.append(f"{name}: {verdicts} ({doing})" if doing else f"{name}: {verdicts}")
     more = [f"and {len(lines) - SHOWN_MAX} more"] if len(lines) > SHOWN_MAX else []
-    return "\n".join([*lines[:SHOWN_MAX], *more])
+    waiting = [f"waiting for room: {totals.no_room}"] if totals.no_room else []
+    return "\n".join([*lines[:SHOWN_MAX], *more, *waiting])
 
 
 def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
@@ -66,6 +67,9 @@ def result(results: CampaignResults) -> str:
     lines = [verdict.sentence, "", *_table(results)]
     if valid := [system for system in verdict.systems if system.checked]:
         lines += ["", *(f"{system.label}: {system.checked}" for system in valid[:SHOWN_MAX])]
+    if lost := list(results.totals.repeats.values()):
+        earlier = [f"The report has {len(lost) - SHOWN_MAX} earlier ones."] if len(lost) > SHOWN_MAX else []
+        lines += ["", *(f"{repeat}." for repeat in lost[-SHOWN_MAX:]), *earlier]
     if results.gaps:
         lines += ["", "Not tested:", *(f"  {gap.system}: {gap}" for gap in results.gaps)]
     if growing := [f"{system.label}: {system.growth.sentence}" for system in verdict.systems if system.growth]:

@@ -2,11 +2,13 @@
 
 The canary's runs are not counted as runs, and its violations are not failures. `harness.campaign.verdict` turns the
 totals into a verdict.
+
+A lost run counts as unknown until its repeat is counted in its place.  A seed gets `ATTEMPTS_MAX` runs.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
@@ -27,6 +29,7 @@ from onethrone.harness.systems import registry
 GROUPS_MAX = 200
 """Maximum number of distinct failures."""
 FOLDERS_MAX = 10
+ATTEMPTS_MAX = 3
 GAP_S = 120.0
 """A longer gap in the journal means that no controller ran: a live one writes at least once a minute."""
 
@@ -43,7 +46,9 @@ class RunCounts(Tally):
     saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
     """Group -> folders of its saved runs."""
     repeat: str = ""
-    """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
+    """Why the run was lost, if it is to be repeated."""
+    given_up: str = ""
+    """Why it was lost, if that was its seed's last attempt."""
     notable: list[Failure] = msgspec.field(default_factory=list)
     """Failures that showed something new for their group, target and backend: the first, or one with another code."""
     system: str = ""
@@ -84,7 +89,7 @@ def shelf_of(job: Job, runs: RunCounts) -> Shelf:
     """The shelf of a run on hosts."""
     if runs.valid and not job.canary:
         return PASSING
-    cause = "canary" if job.canary else "hosts" if runs.repeat else "harness" if runs.harness else runs.word
+    cause = "canary" if job.canary else "lost" if runs.repeat else "harness" if runs.harness else runs.word
     return job.target, cause, *runs.groups
 
 
@@ -138,7 +143,7 @@ class PendingJob(msgspec.Struct):
 
 
 class RepeatedRun(msgspec.Struct):
-    """A run that was unknown because of its hosts, and what became of its repeat."""
+    """A run that was lost, and what became of its repeat."""
 
     job: Job
     first: RunCounts
@@ -148,7 +153,27 @@ class RepeatedRun(msgspec.Struct):
 
     def __str__(self) -> str:
         result = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
-        return f"{self.job.id} (seed {self.job.seed}) was unknown because of its hosts; {result}"
+        return f"{self.job.id} (seed {self.job.seed}) was lost: {self.first.repeat.rstrip('.')}; {result}"
+
+
+class LostRuns:
+    """The sum of all lost runs, whether they were repeated or not."""
+
+    def __init__(self) -> None:
+        self.causes: Counter[str] = Counter()
+        self.occasions = 0
+        """How often runs were lost.  Those that ran side by side count once: one suspension loses them all."""
+        self.given_up: list[tuple[Job, str]] = []
+        """The last attempt of each seed that was lost every time, and its cause."""
+        self._bystanders: set[str] = set()
+
+    def add(self, job: Job, runs: RunCounts, pending: Iterable[PendingJob]) -> None:
+        self.causes[runs.repeat or runs.given_up] += 1
+        if runs.given_up:
+            self.given_up.append((job, runs.given_up))
+        if job.id not in self._bystanders:
+            self.occasions += 1
+            self._bystanders = {other.job.id for other in pending if other.started}
 
 
 class CanaryStats(msgspec.Struct):
@@ -246,6 +271,11 @@ class JournalError(ValueError):
 class Totals:
     """The sums of a journal.  Feed it every entry, in order."""
 
+    no_room = ""
+    """Why no job starts at present, if the disk has no room."""
+    no_room_s = 0.0
+    """Total time that sessions waited for room.  It is not part of `active_s`."""
+
     def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
         """`on_count` receives each run and batch, for a reader that needs more than their sums."""
         self._on_count = on_count
@@ -267,6 +297,7 @@ class Totals:
         self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, RepeatedRun] = {}
         """By the id of the run that needed one."""
+        self.lost = LostRuns()
         self.confirmations = Confirmations()
         self.aborted: dict[str, Job] = {}
         """By id, the aborted runs on hosts that have not been planned again."""
@@ -305,13 +336,17 @@ class Totals:
             self.kinds = entry.get("kinds", {})
             for target, by_fault_set in entry.get("drawable", {}).items():
                 self.pairs[target].by_fault_set = by_fault_set
-            self.stop_reason = None
+            self.stop_reason, self.no_room = None, ""
             self.started_at = self.started_at or at
+        elif self.stop_reason is None and self.no_room:
+            self.no_room_s += max(0.0, at - self.last_at)
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
             self.active_s += at - self.last_at
         self.last_at = at
         if kind == "alive":
             self.rss_mb = max(self.rss_mb, entry["rss_mb"])
+        elif kind == "disk":
+            self.no_room = entry["why"]
         elif kind == "announce":
             self.announced = True
         elif kind == "over":
@@ -390,16 +425,21 @@ class Totals:
         self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
         if runs.pairs is not None:
             self.pairs[job.target].count(runs.pairs)
+        self._count_repeats(job, runs)
+        self._count_failures(job, runs, at)
+        if runs.completed > runs.harness:
+            self.sizes.setdefault((job.backend, job.target), set()).add(job.servers)
+        self._count_suspected(job, runs)
+
+    def _count_repeats(self, job: Job, runs: RunCounts) -> None:
+        if runs.repeat or runs.given_up:
+            self.lost.add(job, runs, self.pending.values())
         if runs.repeat:
             self.repeats[job.id] = RepeatedRun(job, runs)
         if job.repeats and not runs.aborted:
             self._replace(job, runs)
         elif job.backend == HOSTS and runs.aborted and not job.is_repeat:
             self.aborted[job.id] = job
-        self._count_failures(job, runs, at)
-        if runs.completed > runs.harness:
-            self.sizes.setdefault((job.backend, job.target), set()).add(job.servers)
-        self._count_suspected(job, runs)
 
     def _count_suspected(self, job: Job, runs: RunCounts) -> None:
         self.confirmations.note(job, runs.suspected)
@@ -435,10 +475,11 @@ class Totals:
         """What the journal has to record of a job that is counted next."""
         runs = RunCounts(**{name: getattr(outcome, name) for name in Tally.__struct_fields__})
         runs.harness, runs.with_errors = len(outcome.harness), int(bool(outcome.reported_errors))
-        if outcome.repeat:
-            runs.repeat = [*outcome.harness, *outcome.unknowns][0].why
         if job.canary:
             return runs
+        if outcome.lost:
+            cause = [*outcome.harness, *outcome.unknowns][0].why
+            runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
         if job.kind == "hosts" and outcome.coverage.faults:
             runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
@@ -472,7 +513,7 @@ class Totals:
         repeat = self.repeats.get(job.repeats)
         if repeat is None or repeat.word:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
-        repeat.by, repeat.word = job.id, runs.word
+        repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
         counts = self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]
         counts.unknown -= repeat.first.unknown
         counts.harness -= repeat.first.harness

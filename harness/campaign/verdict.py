@@ -4,7 +4,7 @@ Invalid beats unknown beats valid.
 
 *   *Invalid*: a run broke a promise, in a target that expects no violation. With `fail_on_reported_errors`, also a run
     whose servers reported errors.
-*   *Unknown*: nothing ran; a run is unknown, or the harness failed in it; a worker or a target completed no run; the
+*   *Unknown*: nothing ran; a run is unknown; many runs were lost; a worker or a target completed no run; the
     canary was not detected on a backend that the plan uses; a target that plants a bug, or expects a violation, showed
     none; the harness has failed in the canary's runs since it was last detected; or the campaign stopped early.
 *   *Valid*: none of these.
@@ -12,8 +12,8 @@ Invalid beats unknown beats valid.
 A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
 make the campaign invalid, and their absence makes it unknown.
 
-Aborted runs do not affect the verdict, unless they broke a promise. A run that is unknown because of its hosts counts
-until its repeat replaces it.
+Aborted runs do not affect the verdict, unless they broke a promise. A lost run counts as unknown until its repeat
+replaces it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
 from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Valid
+from onethrone.checker.results import Valid, format_duration
 from onethrone.checker.summary import Summary, append_sentences
 from onethrone.harness.campaign import by_system
 from onethrone.harness.campaign.by_system import WHERE, SystemFailure, SystemResult
@@ -35,6 +35,8 @@ from onethrone.harness.common import exit_codes
 _ERRORS_FAIL = "The plan counts these as failures."
 NAMED_MAX = 4
 """Maximum number of systems that a sentence names."""
+LOST_SHARE_MAX, LOST_OCCASIONS_MAX = 0.2, 2
+"""Beyond both, losses are no longer bad luck.  They may have a cause in the system, and hide what it would show."""
 
 
 @dataclass(frozen=True)
@@ -94,7 +96,8 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
     summary = append_sentences(
         _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
-        f"Repeated because of the hosts: {quantity(repeated, 'run')}." if repeated else "",
+        f"Lost and repeated: {quantity(repeated, 'run')}." if repeated else "",
+        f"It waited {format_duration(totals.no_room_s)} for room on the disk." if totals.no_room_s >= 1 else "",
     )
     if len(systems) == 1:  # only for the single line: pages have these for each system
         sentences = (systems[0].counts.longest.sentence, systems[0].untestable.sentence)
@@ -139,6 +142,9 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> tuple[str, ...]:
 def _doubts(
     plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: tuple[str, ...]
 ) -> Iterator[str]:
+    if totals.stop_reason not in (None, "", TIME_UP):
+        yield f"it stopped early: {totals.stop_reason}"
+    yield from _loss_doubts(totals)
     if not totals.overall.runs:
         yield "nothing was run"
     yield from _worker_doubts(plan, totals)
@@ -150,11 +156,22 @@ def _doubts(
         yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
-    if totals.stop_reason not in (None, "", TIME_UP):
-        yield f"it stopped early: {totals.stop_reason}"
     uncounted = sum(pending.started and pending.job.kind == "simulate" for pending in totals.pending.values())
     if totals.stop_reason == TIME_UP and uncounted:
         yield f"{quantity(uncounted, 'batch was', 'batches were')} started and not counted"
+
+
+def _loss_doubts(totals: Totals) -> Iterator[str]:
+    lost, repeats = totals.lost, totals.repeats.values()
+    count, started = lost.causes.total(), totals.of(backend=HOSTS).completed + sum(bool(each.by) for each in repeats)
+    if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
+        cause, times = lost.causes.most_common(1)[0]
+        yield f"{count:,} of {started:,} runs were lost, {'each' if times == count else times} because {cause}"
+    elif lost.given_up:
+        job, cause = lost.given_up[0]
+        yield f"the run with seed {job.seed} was lost {job.attempt} times, the last time because {cause}"
+    elif waiting := next((each for each in repeats if not each.by), None):
+        yield str(waiting)
 
 
 def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:

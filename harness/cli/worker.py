@@ -74,6 +74,7 @@ def main(argv: list[str]) -> int:
 
 
 def _end_with(parent: int) -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent stops us with it, even if it ignores it itself
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != parent:  # it was gone before the kernel knew

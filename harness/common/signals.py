@@ -34,11 +34,15 @@ MAX_WAIT_S = 0.5
 
 @contextlib.contextmanager
 def handled(numbers: Sequence[signal.Signals], handler: Callable[[int, FrameType | None], None]) -> Iterator[None]:
-    """While this lasts, `handler` is called for these signals.  Not if embedded, nor outside the main thread."""
+    """While this lasts, `handler` is called for these signals.  Not if embedded, nor outside the main thread.
+
+    A signal that is ignored stays so: that is how `nohup` keeps a command alive when its terminal closes.
+    """
     if is_embedded() or threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = {number: signal.signal(number, handler) for number in numbers}
+    heeded = [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
+    before = {number: signal.signal(number, handler) for number in heeded}
     try:
         yield
     finally:

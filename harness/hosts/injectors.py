@@ -29,6 +29,8 @@ POLL_S = 0.5
 """Seconds between two checks for cancellation, while hosts wait for an event."""
 DISARM_S = 5.0
 """Maximum seconds for a host to stop waiting."""
+STEP_DEADLINE_S = 20.0
+"""For a step of a fault on all of its hosts; a graceful stop that takes longer becomes a kill before that."""
 AHEAD_MAX_NS = 20_000_000
 """Maximum time between sending a request to several hosts and the instant at which they begin."""
 
@@ -125,7 +127,8 @@ class Injectors(Mapping[str, Injector]):
     ) -> dict[str, Answer]:
         """Send each host its request, which waits for an event (`when`).  By host the answer.
 
-        When one of them has done it, or `cancelled` is set, the others are disarmed.
+        When one of them has done it, or `cancelled` is set, the others are disarmed.  One that has begun by then
+        has as long as any other step.
         """
         until, any_answered = time.monotonic() + deadline_s, threading.Event()
         sent = {host: self._injectors[host].prepare(request) for host, request in requests.items()}
@@ -140,7 +143,7 @@ class Injectors(Mapping[str, Injector]):
             any_answered.clear()
         waiting = {host: {"do": "disarm", "fault": requests[host]["fault"]} for host in sent if not sent[host].answer}
         self.send_all(waiting, DISARM_S)
-        until = time.monotonic() + DISARM_S * max(injector.slowness for injector in self.values())
+        until = time.monotonic() + STEP_DEADLINE_S * max(injector.slowness for injector in self.values())
         return {host: self._injectors[host].wait(pending, until) for host, pending in sent.items()}
 
     def request_all(self, do: str, deadline_s: float = 10.0, **fields: Any) -> dict[str, Answer]:

@@ -7,6 +7,9 @@ A history that cannot be written (the disk is full) ends the run: nothing may ha
 failure is kept in `failure`, `failed` wakes whoever waits for it, and every op after it raises.  `failed` without a
 `failure` says that nothing is left to record: every host is lost.
 
+So does a suspension of this machine.  Wall clocks then jump and leases expire, with no fault in the history to explain
+it, so whatever followed could accuse a correct system.
+
 The op `end` is the last one.  What a host reports after it (that it is no longer starved, for example) is left out.
 """
 
@@ -26,10 +29,14 @@ import msgspec
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
 from onethrone.harness import HarnessError, Message, Option, masking
+from onethrone.harness.common import standstill
 from onethrone.harness.results import log_index
 
 NOTE_MAX = 2000
 """Maximum length of a note."""
+
+SUSPENDED_MIN_S = 1.0
+"""Seconds of suspension that end a run."""
 
 LEVELS_MAX = 32
 """Maximum nesting of a value.  Decoders fail at a depth that depends on their caller's stack."""
@@ -60,6 +67,8 @@ class Recorder(Writer):
     def __init__(self, path: Path) -> None:
         super().__init__(path)
         self.origin_ns = time.monotonic_ns()
+        self._suspended_before_s = max(standstill.suspended_s(), standstill.suspended_s())
+        self._remedy: Message | str = "Run it again, on a machine that stays awake."
         self.failure = ""
         self.failed = threading.Event()
         self.listener: Callable[[Op], None] | None = None
@@ -80,6 +89,7 @@ class Recorder(Writer):
         try:
             with self._append_lock:
                 self._ended = self._ended or (process == "controller" and f == "end")
+                self._check_suspension()
                 if not self.failure:
                     op = super().append(process, type, f, value, time=time, **fields)
                     if self.listener is not None:
@@ -87,10 +97,13 @@ class Recorder(Writer):
                     return op
         except OSError as error:
             self.failure = f"{self.path}: the history cannot be written: {error.strerror}"
-            self.failed.set()
-        raise HarnessError(
-            self.failure, remedy=Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
-        )
+            self._remedy = Message("Make room there, or keep results elsewhere with ", Option("results"), ".")
+        self.failed.set()
+        raise HarnessError(self.failure, remedy=self._remedy)
+
+    def _check_suspension(self) -> None:
+        if (suspended_s := standstill.suspended_s() - self._suspended_before_s) > SUSPENDED_MIN_S:
+            self.failure = self.failure or f"this machine was suspended for {suspended_s:.0f} s"
 
     def note(
         self, process: int | str, kind: OpType, f: str, value: Any, *, error: str | None = None, at: int | None = None

@@ -34,6 +34,7 @@ from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import Watch
@@ -63,8 +64,6 @@ from onethrone.nemesis.timeline import START, STOP, WAIT, ScheduleCursor, Timeli
 LOG = logging.getLogger("onethrone.nemesis")
 
 STEPS_AT_ONCE = 6
-STEP_DEADLINE_S = 20.0
-"""For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
 LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """From this multiple of `detect_s` on, and from this time on, the progress lines name a wait between two rounds."""
 POLL_S = 0.05

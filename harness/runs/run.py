@@ -128,6 +128,10 @@ JOIN_ROUNDS = 3
 """How long a run waits for followers that it does not need, in multiples of the system's `detect_s`."""
 
 
+class NoFirstLeader(HarnessError):
+    """The servers elected no first leader, and their hosts are not to blame."""
+
+
 @dataclass(frozen=True)
 class RunOutcome:
     """How a run ended: one object, which the exit code, the terminal and the files of the run show."""
@@ -746,7 +750,7 @@ class Phases:
                 f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
                 "[time] start_s." + "".join(f"\n  {hint}" for hint in hints),
             )
-        raise HarnessError(self.rules.describe_failed_start(f"{why}: {situation}"), remedy=remedy)
+        raise NoFirstLeader(self.rules.describe_failed_start(f"{why}: {situation}"), remedy=remedy)
 
     def refuse_unrunnable(self) -> None:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""

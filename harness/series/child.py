@@ -7,7 +7,7 @@
 The rules:
 
 1.  At the deadline the child receives SIGTERM, on which a run heals its hosts and judges what it has recorded. SIGKILL
-    follows `end_s` later.
+    follows `end_s` later.  Time in which the parent stood still does not count.
 2.  Whatever is left in its session is killed before its process id can be reused.
 3.  A child receives SIGTERM when its parent dies.  The parent's successor recognizes such orphans by their command
     lines, which name their folder. Their process ids may belong to other processes by then.
@@ -28,6 +28,7 @@ from typing import Any
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import files
+from onethrone.harness.common.standstill import RunningClock
 
 CHILD_MODULE = "onethrone.harness.cli.worker"
 POLL_S = 0.05
@@ -48,6 +49,7 @@ class ChildProcess:
         self.why = ""
         """Why the child is being stopped; empty if it is not."""
         self._end_s = end_s
+        self._clock = RunningClock()
         self._deadline = float("inf")
         self._kill_at = float("inf")
         self._timeout_message = ""
@@ -64,14 +66,14 @@ class ChildProcess:
 
     def allow(self, seconds: float, step: str) -> None:
         """Set the deadline of the child's current step, in seconds from now."""
-        self._deadline = time.monotonic() + seconds
+        self._deadline = self._clock.now() + seconds
         self._timeout_message = f"{step} took longer than {seconds:g} s"
 
     def poll(self) -> int | None:
         """The exit code (minus the signal, if one killed it), or None while the child runs."""
         if self._process.returncode is not None:
             return self._process.returncode
-        now = time.monotonic()
+        now = self._clock.now()
         if os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None:
             kill_session(self.pid)
             return self._process.wait()
@@ -91,7 +93,7 @@ class ChildProcess:
         """Send SIGTERM. SIGKILL follows `end_s` later."""
         if not self.why and self._process.returncode is None:
             self.why = why
-            self._kill_at = time.monotonic() + self._end_s
+            self._kill_at = self._clock.now() + self._end_s
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGTERM)
 

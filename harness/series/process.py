@@ -9,7 +9,7 @@ The two talk through files in `folder`, which no other run may use at the same t
 
     plan.toml     what to run
     run.path      the run's folder, from the moment that it exists until the child exits
-    out           how the run ended (`_Ending`)
+    out           how the run ended (`Ending`)
     log           all that the child prints, unless it shares the parent's standard error
 
 The child loads the plan as `onethrone run --plan` does, and exits with the same codes.  So a custom promise or workload
@@ -28,10 +28,11 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
+from onethrone.harness import HarnessError, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, files
 from onethrone.harness.common.embedding import notify
 from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.standstill import RunningClock
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.series.child import ChildProcess, exit_reason, json_output
@@ -51,14 +52,22 @@ class _Request(msgspec.Struct):
     clock_start: float | None = None
 
 
-class _Ending(msgspec.Struct, omit_defaults=True):
-    """What the child saves.  `error` and `hosts_failed` are those of any command with `--json`."""
+class Ending(msgspec.Struct, omit_defaults=True):
+    """What the child saves.  `error` is that of any command with `--json`."""
 
     record: RunRecord | None = None
     error: str = ""
-    hosts_failed: bool = False
+    system_failed: bool = False
+    """The error is the system's own: it did not start."""
+    stood_still_s: float = 0.0
+    """For how long the child was stopped, or its machine suspended."""
     raised: bytes = b""
     """If there is no record: the exception that ended the run, pickled."""
+
+
+def ending_of(folder: Path) -> Ending:
+    """How the run of this folder ended; all fields are empty if it could not say."""
+    return msgspec.convert(json_output(folder, OUT), Ending)
 
 
 class RunProcess(ChildProcess):
@@ -117,7 +126,7 @@ class RunProcess(ChildProcess):
             HarnessError: The child died before it could report.
         """
         code = self.wait()
-        ending = msgspec.convert(json_output(self._folder, OUT), _Ending)
+        ending = ending_of(self._folder)
         if ending.record is not None:
             return ending.record
         if ending.raised:
@@ -128,11 +137,14 @@ class RunProcess(ChildProcess):
 def main(folder: Path, results: Path, request_json: str) -> int:
     """The child: execute the run, and save how it ended.  Returns the exit code."""
     request = msgspec.json.decode(request_json, type=_Request)
+    clock = RunningClock()
+    clock.watch()
     try:
         code, ending = _execute(folder, results, request)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
         ending = _raised(error)
+    ending.stood_still_s = clock.stood_still_s
     try:
         files.write_atomically(folder / OUT, json.dumps(msgspec.to_builtins(ending)).encode())
     except OSError as error:
@@ -144,7 +156,7 @@ def main(folder: Path, results: Path, request_json: str) -> int:
     return code
 
 
-def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, _Ending]:
+def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Ending]:
     from onethrone.harness.runs import options, run  # the parent needs neither
 
     progress = Progress(quiet=request.quiet, clock_start=request.clock_start)
@@ -166,10 +178,16 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, _Endi
         interrupted=outcome.interrupted,
         repair=outcome.repair,
     )
-    return outcome.exit_code, _Ending(record, outcome.failure, outcome.hosts_failed)
+    return outcome.exit_code, Ending(record, outcome.failure, _is_systems(outcome.error))
 
 
-def _raised(error: BaseException) -> _Ending:
+def _is_systems(error: BaseException | None) -> bool:
+    from onethrone.harness.runs import run
+
+    return isinstance(error, (run.NoFirstLeader, *run.REFUSALS))
+
+
+def _raised(error: BaseException) -> Ending:
     """Our own errors and Ctrl-C keep their class and fields.  Any other is a defect, and becomes a HarnessError."""
     if not isinstance(error, UsageError | HarnessError | KeyboardInterrupt):
         if os.environ.get("ONETHRONE_DEBUG"):
@@ -179,9 +197,9 @@ def _raised(error: BaseException) -> _Ending:
         )
     # A plug-in's subclass may be unknown to the parent.
     kind = next(kind for kind in type(error).__mro__ if kind.__module__.startswith(("onethrone.", "builtins")))
-    return _Ending(
+    return Ending(
         error=str(error) or "interrupted",
-        hosts_failed=isinstance(error, HostError | UnusableHosts),
+        system_failed=_is_systems(error),
         raised=pickle.dumps((kind, error.args, vars(error))),
     )
 

@@ -201,6 +201,8 @@ def _guard(reports: int, argv: list[str], options: dict[str, Any]) -> NoReturn:
     try:
         injector = os.getppid()
         signal.set_wakeup_fd(-1)
+        for ignored in (signal.SIGHUP, signal.SIGQUIT):  # by the injector, or the shell of `nohup onethrone ... &`
+            signal.signal(ignored, signal.SIG_DFL)
         os.setsid()
         if ctypes is not None:
             ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)

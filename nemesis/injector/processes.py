@@ -116,6 +116,8 @@ class ServerProcess:
         """Raises Refused when the process does not come up."""
         self.should_run = True
         self.restart_at = None
+        if self._requested_stop and not self.down:  # a process that is on its way out does not count as up
+            yield from self._await_end(self._stop_s + DEADLINES.scaled(10))
         if self.proc is not None:
             return {"pid": self.proc.pid, "already": True}
         if self.down:
@@ -145,17 +147,13 @@ class ServerProcess:
         if how == "stop":
             if not self._container.stop():
                 self.family.signal(signal.SIGTERM)
-            until = time.monotonic() + float(self.definition.get("stop_s", DEFAULT_STOP_S))
-            while self._is_alive() and time.monotonic() < until:
+            until = time.monotonic() + self._stop_s
+            while self._is_alive() and self.proc == proc and time.monotonic() < until:
                 yield 0.005
-            escalated = self._is_alive()
+            escalated = self.proc == proc
         if how == "kill" or escalated:
             self._halt(signal.SIGKILL)
-        until = time.monotonic() + DEADLINES.scaled(10)
-        while self._is_alive():
-            if time.monotonic() > until:
-                raise Refused(SURVIVED % (self.pids() or [proc.pid])[0])
-            yield 0.001
+            yield from self._await_end(DEADLINES.scaled(10))
         return {
             "pid": proc.pid,
             "gone": True,
@@ -163,6 +161,18 @@ class ServerProcess:
             "killed_after_stop": escalated,
             **self._spared(),
         }
+
+    @property
+    def _stop_s(self) -> float:
+        return float(self.definition.get("stop_s", DEFAULT_STOP_S))
+
+    def _await_end(self, deadline_s: float) -> Generator[float, None, None]:
+        """Returns when the present process is gone.  Raises Refused."""
+        proc, until = self.proc, time.monotonic() + deadline_s
+        while proc is not None and self._is_alive() and self.proc == proc:
+            if time.monotonic() > until:
+                raise Refused(SURVIVED % (self.pids() or [proc.pid])[0])
+            yield 0.001
 
     def pause(self) -> Operation:
         """SIGSTOP; returns when every thread is stopped."""
@@ -211,7 +221,7 @@ class ServerProcess:
         """Stop the server permanently.  This is not a fault."""
         self.should_run = False
         if self.definition.get("container"):
-            stop_s = min(self.definition.get("stop_s", DEFAULT_STOP_S), DEADLINES.scaled(CONTAINER_END_S))
+            stop_s = min(self._stop_s, DEADLINES.scaled(CONTAINER_END_S))
             self.definition = {**self.definition, "stop_s": stop_s}
         try:
             verified = yield from self.kill(how)
