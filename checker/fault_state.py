@@ -154,6 +154,8 @@ class FaultState:
 
     shutdown_at: int = FOREVER
     """The run time, in ns, at which the phase `end` began."""
+    ended: int = FOREVER
+    """The time, in ns, of the run's `end`."""
 
     def __init__(self, run: RunOp) -> None:
         self.effects = effects = run.effects
@@ -191,6 +193,9 @@ class FaultState:
         self.data = ChangedData()
         self.stopped_at: dict[str, int] = {}
         """The latest time, in ns, of the last `stopped` of each host."""
+        self.graceful_stops: list[tuple[int, int, int]] = []
+        """For each server that a fault stopped gracefully: the fault's start and the exit, in ns, and all the servers
+        that faults were taking down by then."""
         self.paused_at: dict[str, int] = {}
         """The time, in ns, at which a pause or a throttle of each server last became possible, after neither was."""
         self.released_at: dict[str, int] = {}
@@ -199,8 +204,6 @@ class FaultState:
         """No `stopped` so far can have happened after this time, in ns."""
         self.last_step = -FOREVER
         """The greatest time, in ns, of the starts, changes and stops of faults so far."""
-        self.ended = FOREVER
-        """The time, in ns, of the run's `end`."""
         self._heals: list[Op] = []
         """The `healed` reports that may have happened after the last `invoke`."""
         self.faults: dict[str, ActiveFault] = {}
@@ -280,6 +283,8 @@ class FaultState:
             for fault in self.faults.values():
                 fault.started(down)
         elif type(value) is Stopped:
+            if value.asked == "stop":
+                self._note_graceful_stop(op, down)
             self._set_running(down, False)
             self.stopped_at[host] = op.latest
             self.last_stop = max(self.last_stop, op.latest)
@@ -292,6 +297,11 @@ class FaultState:
             self._feed_condition(op, host, value)
         self._merge_faults(op)
         self._derive_hosts()
+
+    def _note_graceful_stop(self, op: Op, down: int) -> None:
+        starts = [fault.since for fault in self.faults.values() if fault.saved and fault.target & down]
+        if starts:
+            self.graceful_stops.append((max(starts), op.time, self.explaining & self.effects.downs))
 
     def _feed_condition(self, op: Op, host: str, value: Any) -> None:
         if type(value) is Repaired:

@@ -26,7 +26,7 @@ Memory: the stretches that are longer than the bound, at most 1,000.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from onethrone.checker.cluster_state import ClusterState
@@ -95,10 +95,11 @@ class WaitingStretch:
         """
         since, until = self.since, min(self.until, cluster.bounds_end)
         bound_ns = cluster.fault_state.grown(bound_ns, self.hosts, since, until)
-        length_ns = sum(wait.waited_ns for wait in waits(since, until, self.brief, bound_ns))
+        uncounted = [*self.brief, *self._without_quorum(cluster)]
+        length_ns = sum(wait.waited_ns for wait in waits(since, until, uncounted, bound_ns))
         if length_ns <= bound_ns:
             return None
-        starvation, stops = cluster.fault_state.starvation, [*self.pending, *self.brief]
+        starvation, stops = cluster.fault_state.starvation, [*self.pending, *uncounted]
         excuses = [*starvation.known_losses(self.hosts, since, until), *stops]
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
         readings = [[*starvation.acquitting(self.hosts, since, until, last), *stops] for last in (False, True)]
@@ -109,6 +110,13 @@ class WaitingStretch:
         code, cause, servers = self._cause(cluster, since, until)
         times = f"for {seconds(length_ns)} s starting at {seconds(since)} s (bound {seconds(bound_ns)} s)"
         return Reason(code, f"{subject} {times}, but {cause}", tuple(servers))
+
+    def _without_quorum(self, cluster: ClusterState) -> Iterator[Excuse]:
+        """The times in which the hosts were a quorum only with servers that had received our SIGTERM."""
+        hosts = sum([cluster.effects.down[host] for host in self.hosts])
+        for since, until, stopping in cluster.fault_state.graceful_stops:
+            if hosts & stopping and not cluster.voter_set.may_be_quorum(hosts & ~stopping):
+                yield Excuse(since, until, False)
 
     def _cause(self, cluster: ClusterState, since: int, until: int) -> tuple[str, str, list[str]]:
         hosts, excuses = sorted(self.hosts), cluster.fault_state.starvation.excuses

@@ -211,6 +211,11 @@ class Case:
         """The time up to which silence means something."""
         return float("inf") if self.end is not None else float(self.ops[-1]["time"] - round(self.tail_s * 1e9))
 
+    def bounds_end(self) -> float:
+        """The time up to which bounds run."""
+        shutdowns = [op["time"] for op in self.sorted if op["f"] == "phase" and op["value"]["phase"] == "end"]
+        return float(min([self.known_until(), *shutdowns]))
+
     def was_led(self) -> bool:
         """Whether anybody ever reported to be an established leader."""
         return any(op["f"] == "state" and is_established(op["value"]) for ops in self.reports.values() for op in ops)

@@ -324,7 +324,7 @@ def signs_of_stepping_down(case: Case, hosts: Hosts, time: Interval) -> list[Int
 
 def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: bool) -> tuple[list[float], bool]:
     """When the bound ran out in a measured time, and whether only witnesses keep that from having happened."""
-    time = (time[0], min(time[1], case.known_until()))
+    time = (time[0], min(time[1], case.bounds_end()))
     bound = case.grown(bound, span.hosts, time)
     ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, [])
     if not ran_out or case.value.get("complete_reports", True):

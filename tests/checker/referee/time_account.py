@@ -14,6 +14,7 @@ from tests.checker.referee.cluster import (
     Interval,
     Period,
     does_not_run,
+    fields_of,
     impairs,
     starts_small_fault,
 )
@@ -80,15 +81,28 @@ class Stretch:
     is_gray: bool = False
 
 
+def stopping_quorum(case: Case, hosts: Hosts) -> Iterator[Interval]:
+    """The graceful stops that left these hosts no quorum."""
+    for op, snapshot in zip(case.sorted, case.snapshots, strict=True):
+        if op["f"] == "stopped" and fields_of(op).get("asked") == "stop":
+            asking = [
+                one for one in snapshot.faults.values() if one.under_way and ("down", op["process"]) in one.invoked
+            ]
+            rest = {host for host in hosts if ("down", host) not in snapshot.faults.ours}
+            if asking and rest != hosts and not case.snapshots[-1].ensemble.are_quorum(rest):
+                yield max(one.first["time"] for one in asking), op["time"]
+
+
 def explains(case: Case, stretch: Stretch, bound: float) -> bool:
-    time = (stretch.time[0], min(stretch.time[1], case.known_until()))
+    time = (stretch.time[0], min(stretch.time[1], case.bounds_end()))
     bound = case.grown(bound, stretch.hosts, time)
-    leaderless = length(outside(time, stretch.brief))
+    uncounted = [*stretch.brief, *stopping_quorum(case, stretch.hosts)]
+    leaderless = length(outside(time, uncounted))
     if leaderless <= bound:
         return True
     periods = [period for period in case.periods if period.host in stretch.hosts]
-    excused = [*stretch.invoked, *stretch.brief, *(period.known_lost for period in periods)]
-    stops = [*stretch.invoked, *stretch.brief, *(period.known_lost for period in periods if not case.is_stall(period))]
+    excused = [*stretch.invoked, *uncounted, *(period.known_lost for period in periods)]
+    stops = [*stretch.invoked, *uncounted, *(period.known_lost for period in periods if not case.is_stall(period))]
     stalls = [period for period in periods if case.is_stall(period)]
     early = [period.known_lost if period.stood_still else period.by_time for period in stalls]
     ends = [period.by_time[1] for period in stalls]
