@@ -142,8 +142,9 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> tuple[str, ...]:
 def _doubts(
     plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: tuple[str, ...]
 ) -> Iterator[str]:
-    if totals.stop_reason not in (None, "", TIME_UP):
-        yield f"it stopped early: {totals.stop_reason}"
+    stopped = [] if totals.stop_reason in (None, "", TIME_UP) else [f"it stopped early: {totals.stop_reason}"]
+    if stopped and totals.no_room:  # the other doubts follow from it
+        yield stopped.pop()
     yield from _loss_doubts(totals)
     if not totals.overall.runs:
         yield "nothing was run"
@@ -156,6 +157,7 @@ def _doubts(
         yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
+    yield from stopped
     uncounted = sum(pending.started and pending.job.kind == "simulate" for pending in totals.pending.values())
     if totals.stop_reason == TIME_UP and uncounted:
         yield f"{quantity(uncounted, 'batch was', 'batches were')} started and not counted"

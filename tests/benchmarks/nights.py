@@ -4,7 +4,7 @@
     python -m tests.benchmarks.nights --old 'COMMAND' --systems etcd --bugs '' --busy-loops 2
 
 The versions take turns.  The wall time is that of the whole command, its checks and its report included.  A run that
-was repeated because of its hosts counts as a run, and as unknown.  A search for a bug ends at the first failure.
+was lost and repeated counts as a run, and as unknown.  A search for a bug ends at the first failure.
 """
 
 from __future__ import annotations

@@ -606,3 +606,35 @@ def test_leaders_that_crash_at_once_leave_one_stretch_unexplained(tmp_path: Path
         story.elect("n3", epoch=2 + number, at=lost_s + 1.95)
     results = {result.name: result for result in judged(story, tmp_path, epoch=3).results}
     assert [reason.code for reason in results["convergence"].unknown] == ["crashed"]
+
+
+# ---- our own signals -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("hosts", "asked", "expected"),
+    [(["n1", "n2"], "stop", "valid"), (["n1"], "stop", "in-doubt"), (["n1", "n2"], "kill", "in-doubt")],
+)
+def test_a_slow_graceful_stop_explains_an_outage_only_if_it_leaves_no_quorum(
+    hosts: list[str], asked: str, expected: str, tmp_path: Path
+) -> None:
+    story = outage(9)
+    value = {"fault": "f1", "step": "start", "effects": [{"down": hosts}]}
+    story.add("nemesis", "invoke", "stop", value, at=BEGIN_S - 0.1)
+    story.add("nemesis", "ok", "stop", value | {"evidence": {host: {"gone": True} for host in hosts}}, at=10.1)
+    step(story, "f1", "stop", [], 10.5, "ok")
+    for host in hosts:
+        story.add(host, "info", "stopped", {"how": "exit", "code": 0, "asked": asked}, at=10)
+        story.started(host, at=10.7)
+        story.state(host, at=10.8)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("lost_at", "expected"), [(100, "valid"), (95.7, "no-leader")])
+def test_no_bound_runs_once_our_shutdown_has_begun(lost_at: float, expected: str, tmp_path: Path) -> None:
+    story = led()
+    judged(story, tmp_path, epoch=1)
+    story.drop("end", at=100)
+    story.state("n3", at=lost_at)
+    story.end(at=108)
+    assert answer(story.check(tmp_path)) == expected

@@ -235,9 +235,11 @@ class Trial:
         problems = []
         repeated = {run.repeats for run in self.runs if run.word not in ("", "aborted")}
         counted = [run for run in self.runs if run.word and run.id not in repeated]
-        valid = not any(mode.breaks for mode in self.modes) or all(run.word != "unknown" for run in counted)
-        expectation = (0, True, "valid", None) if valid else (2, "unknown", "unknown", "error")
         summary = json.loads((folder / "summary.json").read_bytes())
+        valid = not any(mode.breaks for mode in self.modes) or all(run.word != "unknown" for run in counted)
+        if len(repeated - {""}) >= 3:  # whether those are many depends on which of them ran side by side
+            valid = valid and "runs were lost" not in summary["summary"]
+        expectation = (0, True, "valid", None) if valid else (2, "unknown", "unknown", "error")
         cases = list(ET.parse(folder / "junit.xml").getroot().iter("testcase"))
         page = (folder / "report.html").read_text()
         title = page.partition("<title>")[2].partition(" ")[0]

@@ -5,7 +5,8 @@ as.  `after` is how each run should end that starts while the worker is broken. 
 be, and every later run should be valid.  A worker may also be broken before the campaign begins: then the campaign is
 refused with 254, and `refused` is what it should say.
 
-Every night with a broken worker in it should be unknown (2), unless each run that broke was repeated and then valid.
+Every night with a broken worker in it should be unknown (2), unless each run that broke was repeated and then valid,
+and few did.
 The night whose workers are all well should be valid (0).
 No run at all should be invalid: nothing here is the servers' fault.
 """
@@ -38,7 +39,7 @@ class Ending:
 
 
 VALID = Ending(0, "valid")
-UNKNOWN = Ending(2, "unknown")
+LOST = Ending(2, "unknown", harness=True)
 
 
 @dataclass(frozen=True)
@@ -91,7 +92,7 @@ MODES = (
     FailureMode("healthy", "nothing fails", None),
     FailureMode(
         "shut", "sshd ended and its port closed",
-        lambda worker, hit: worker.close_port(), UNKNOWN, refusal("refused"),
+        lambda worker, hit: worker.close_port(), LOST, refusal("refused"),
         LabWorker.open_port, refused="shut2: .*refused",
     ),
     FailureMode(
@@ -101,7 +102,7 @@ MODES = (
     ),
     FailureMode(
         "cutoff", "a firewall rejects the servers' ports from the storm of a run on",
-        lambda worker, hit: worker.reject(), UNKNOWN, refusal("cannot reach cutoff2"),
+        lambda worker, hit: worker.reject(), LOST, refusal("cannot reach cutoff2"),
         LabWorker.accept, refused="cannot reach cutoff2",
     ),
     FailureMode(
@@ -111,26 +112,26 @@ MODES = (
     ),
     FailureMode(
         "vanished", "a host is removed permanently",
-        lambda worker, hit: worker.remove_host(), UNKNOWN, refusal("vanished2"), refused="vanished2",
+        lambda worker, hit: worker.remove_host(), LOST, refusal("vanished2"), refused="vanished2",
     ),
     FailureMode(
         "full", "a small disk of a host is full",
-        lambda worker, hit: worker.fill_disk(), UNKNOWN, refusal(r"full2: \d+ MB of disk are free"),
+        lambda worker, hit: worker.fill_disk(), LOST, refusal(r"full2: \d+ MB of disk are free"),
         LabWorker.empty_disk, LabWorker.small_disk, refused=r"full2: \d+ MB of disk are free",
     ),
     FailureMode(
         "frozen", "every process of a host is stopped, until a run was refused",
-        lambda worker, hit: worker.freeze(), UNKNOWN, refusal("frozen2"), LabWorker.thaw, refused="frozen2",
+        lambda worker, hit: worker.freeze(), LOST, refusal("frozen2"), LabWorker.thaw, refused="frozen2",
     ),
     FailureMode("paused", "every process of a host is stopped briefly", pause_host, VALID),
-    FailureMode("stalled", "the controller of a run is stopped until the hosts heal", stop_controller, UNKNOWN),
+    FailureMode("stalled", "the controller of a run is stopped until the hosts heal", stop_controller, LOST),
     FailureMode(
         "injector", "the injector of a host is killed",
-        lambda worker, hit: worker.kill_injectors(hit.folder), UNKNOWN,
+        lambda worker, hit: worker.kill_injectors(hit.folder), LOST,
     ),
     FailureMode(
         "injectors", "the injectors of all hosts are killed",
-        lambda worker, hit: worker.kill_injectors(hit.folder, ("n1", "n2", "n3")), UNKNOWN,
+        lambda worker, hit: worker.kill_injectors(hit.folder, ("n1", "n2", "n3")), LOST,
     ),
     FailureMode(
         "killed", "the controller of a run is killed",

@@ -8,7 +8,6 @@ import os
 import re
 import shutil
 import signal
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -338,7 +337,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     worker = controller.workers[0]
     worker.pending = controller.state.next_run("hosts", worker.name)
-    worker.started_at = began = time.monotonic()
+    worker.started_at = began = controller._clock.now()
     try:
         controller._on_exit(worker, -signal.SIGKILL, why)
         assert worker.shared.backoff_until > began + 2 * plan.heal_after_s

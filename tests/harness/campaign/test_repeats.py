@@ -1,4 +1,4 @@
-"""A run that is unknown because of its hosts is repeated; the repeat counts, and every output lists both."""
+"""A run that was lost is repeated; the repeat counts, and every output lists both."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 
 from onethrone.harness.campaign import coverage, markdown, report
 from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.results import read as read_results
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, read_totals
@@ -29,6 +30,9 @@ def history(name: str = "good-run", **end: Any) -> str:
 
 GOOD, BROKEN = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
 HINDERED = history(hindered={"n1": "its port is closed"})
+CUT_OFF = "".join(GOOD.splitlines(keepends=True)[:-1])
+_EXIT = {"process": "n1", "f": "stopped", "value": {"pid": 7}}
+SERVER_EXITED = f"{CUT_OFF}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EXIT)}\n"
 
 
 @pytest.fixture
@@ -59,18 +63,20 @@ def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: Campai
     [
         (HINDERED, "complete", {}, 1),
         (history(streams={}), "complete", {}, 1),
-        (history(complete=False), "failed", {"hosts_failed": True}, 1),
-        ("", "failed", {"error": "n1: gone", "hosts_failed": True}, 1),
-        ("", "late", {}, 1),
-        ("", "failed", {"error": "hosts: a defect of ours, whatever it says"}, 0),
-        (history(complete=False), "failed", {}, 0),
+        (CUT_OFF, "failed", {}, 1),
+        ("", "failed", {"error": "n1: gone"}, 1),
+        (GOOD, "complete", {"stood_still_s": 65.0}, 1),
+        (HINDERED, "failed", {"system_failed": True}, 1),
+        (history(complete=False), "failed", {"system_failed": True}, 0),
+        (history(complete=False), "complete", {}, 0),
+        (SERVER_EXITED, "failed", {}, 0),
         (HINDERED, "aborted", {}, 0),
         (BROKEN, "complete", {}, 0),
         (GOOD, "complete", {}, 0),
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 9 else "",
 )
-def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
+def test_a_run_is_repeated_only_if_the_system_is_not_to_blame(
     state: CampaignState, text: str, how: str, printed: dict[str, Any], repeats: int
 ) -> None:
     judged(state, first_run(state), text, how, **printed)
@@ -111,6 +117,37 @@ def test_a_seed_gets_three_attempts_and_only_the_last_counts(state: CampaignStat
     judged(state, state.waiting.pop().job, HINDERED)
     judged(state, state.waiting.pop().job, last)
     assert (state.waiting, state.totals.overall.runs, decide(state.plan, state.totals).valid) == ([], 1, valid)
+    assert ("its port is closed" in decide(state.plan, state.totals).summary.headline) == (valid is not True)
+
+
+@pytest.mark.parametrize(("how", "printed"), [("failed", {}), ("complete", {"stood_still_s": 65.0})])
+@pytest.mark.parametrize(("text", "valid"), [(GOOD, "unknown"), (BROKEN, False)], ids=["", "broken"])
+def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
+    state: CampaignState, how: str, printed: dict[str, Any], text: str, valid: object
+) -> None:
+    judged(state, first_run(state), text, how, **printed)
+    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("hosts", "plain").coverage
+    assert not any((total.longest.leaderless_s, total.longest.boot_s, covered.verified(), covered.epochs))
+    assert decide(state.plan, state.totals).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("at_once", "others", "valid"),
+    [((1, 1), 0, True), ((1, 1, 1), 8, "unknown"), ((1, 1, 1), 9, True), ((4,), 0, True)],
+)
+def test_many_lost_runs_make_the_night_unknown_unless_one_accident_lost_them(
+    state: CampaignState, at_once: tuple[int, ...], others: int, valid: object
+) -> None:
+    for count in at_once:
+        jobs = [first_run(state) for _ in range(count)]
+        for job in jobs:
+            state.append("begin", id=job.id)
+        for job in jobs:
+            judged(state, job, "", "failed")
+    for job in [*(repeat.job for repeat in state.waiting), *(first_run(state) for _ in range(others))]:
+        state.count(job, JobOutcome(valid=1))
+    verdict = decide(state.plan, read_totals(state.folder))
+    assert (verdict.valid, "it ended early" in verdict.summary.headline) == (valid, valid is not True)
 
 
 def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: CampaignState) -> None:

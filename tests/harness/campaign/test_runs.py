@@ -243,26 +243,26 @@ def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_lef
     assert started <= {entry["id"] for entry in entries(campaign, "count")}
 
 
-def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_there_is_room(tmp_path: Path) -> None:
-    plan = QUICK.replace("free_mb = 1.0", "free_mb = 4.0") + PLANTED
-    (tmp_path / "nightly.toml").write_text(plan)
+def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_is_full(tmp_path: Path) -> None:
+    (tmp_path / "nightly.toml").write_text(QUICK)
     command = " ".join(f"'{word}'" for word in ONETHRONE)
     script = f"""
-        mkdir small && mount -t tmpfs -o size=26m tmpfs small
-        {command} campaign nightly.toml --results small/results --for 10m; echo first $?
-        cp -r small/results one
-        dd if=/dev/zero of=small/more bs=1M count=100 2>dd.log
-        {command} campaign --resume small/results/latest --for 10m; echo full $?
-        rm small/more && mount -o remount,size=400m small
-        {command} campaign --resume small/results/latest --for 10m & pid=$!
-        before=$(grep -c '"count"' small/results/latest/campaign.jsonl); n=0
-        while [ $(grep -c '"count"' small/results/latest/campaign.jsonl) -lt $((before + 2)) ] && [ $n -lt 1000 ]
-        do sleep 0.1; n=$((n + 1)); done
-        kill -TERM $pid; wait $pid; echo third $?
-        cp -r small/results two
+        await() {{ for _ in $(seq 600); do eval "$1" && return; sleep 0.1; done; echo "in vain: $1"; }}
+        counted() {{ cat small/results/latest/campaign.jsonl 2>/dev/null | grep -c '"count"'; }}
+        mkdir small && mount -t tmpfs -o size=60m tmpfs small
+        nohup {command} campaign nightly.toml --results small/results --for 3m 2>log & pid=$!
+        await '[ $(counted) -ge 1 ]'
+        kill -HUP $pid
+        await 'cat /dev/zero >>small/filler 2>/dev/null; grep -q "the disk is full" log'
+        before=$(counted); rm small/filler
+        await '[ $(counted) -ge $((before + 2)) ]'
+        kill -TERM $pid; wait $pid
+        cat /dev/zero >small/filler; truncate -s -3M small/filler
+        {command} campaign --resume small/results/latest --for 1h; echo low $?
+        rm small/filler
+        {command} campaign --resume small/results/latest --for 1s; echo freed $?
+        cp -r small/results .; cat log
     """
-    # retention keeps so much that the disk fills
-    (tmp_path / "nightly.toml").write_text(plan + "[retention]\nfailing_seeds = 1000\n")
     root = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
     process = subprocess.run(
         ["unshare", *root, "--mount", "sh", "-c", script],
@@ -274,15 +274,11 @@ def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_continues_when_ther
         env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
     )
     messages = process.stdout + process.stderr
-    assert "first 1" in messages, messages
-    assert "MB must stay free" in messages
-    assert "full 1" in messages, messages
-    assert "third 1" in messages, messages
+    assert "in vain" not in messages, messages
     assert "Traceback" not in messages, messages
-    first, last = (latest_campaign(tmp_path / name) for name in ("one", "two"))
-    assert "stopped early" in " ".join(summary(first)["doubts"])
-    assert set(counted_seeds(last).values()) == {1}
-    assert len(counted_seeds(last)) > len(counted_seeds(first))
+    for expected in ("Unknown: it stopped early: the disk has", "low 2", "freed 0"):
+        assert expected in messages, messages
+    assert set(counted_seeds(latest_campaign(tmp_path / "results")).values()) == {1}
 
 
 def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(tmp_path: Path) -> None:

@@ -90,6 +90,30 @@ def test_a_killed_server_is_gone_and_is_started_again_when_the_fault_is_over(one
     assert one.state("n1", again) in RUNNING
 
 
+SLOW_TO_STOP = """
+import signal, time
+def stop(*_):
+    print("stopping", flush=True)
+    time.sleep(1)
+    raise SystemExit
+signal.signal(signal.SIGTERM, stop)
+print("SIGHUP:", signal.getsignal(signal.SIGHUP).name, flush=True)
+while True: time.sleep(60)
+"""
+
+
+def test_a_server_that_is_still_stopping_when_its_fault_ends_is_started_again(one: Ensemble) -> None:
+    pid = one.start("n1", SLOW_TO_STOP)
+    assert "SIG_DFL" in wait_for(lambda: one.sh("n1", f"grep SIG_ {DIRECTORY}/out || true"), "it is up")
+    with ThreadPoolExecutor() as pool:
+        stop = pool.submit(one.ask, "n1", "kill", fault="f1", how="stop")
+        wait_for(lambda: "stopping" in one.sh("n1", f"cat {DIRECTORY}/out"), "it has the signal")
+        again = one.ask("n1", "undo", fault="f1")["pid"]
+        assert stop.result()["killed_after_stop"] is False
+    assert again != pid
+    assert one.state("n1", again) in RUNNING
+
+
 def test_the_lines_of_a_brief_process_arrive_before_its_end(one: Ensemble) -> None:
     """Otherwise they would pass for those of its successor, and a dead server would look alive."""
     log = f"{DIRECTORY}/brief"
