@@ -450,8 +450,8 @@ class ClusterState(ServerStates):
 
     @property
     def bounds_end(self) -> int:
-        """The time, in ns, after which no bound runs: the `horizon`, or the start of our own shutdown."""
-        return min(self.horizon, self.fault_state.shutdown_at)
+        """The time, in ns, after which no bound runs: the `horizon`, or when the run began to stop its servers."""
+        return min(self.horizon, self.fault_state.stopping_at)
 
     def earliest(self, op: Op) -> int:
         """Returns the earliest time of a report, in ns, given that it followed its server's earlier states."""

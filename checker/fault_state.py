@@ -154,6 +154,8 @@ class FaultState:
 
     shutdown_at: int = FOREVER
     """The run time, in ns, at which the phase `end` began."""
+    stopping_at: int = FOREVER
+    """The run time, in ns, at which the run began to stop its servers, after the final reads."""
     ended: int = FOREVER
     """The time, in ns, of the run's `end`."""
 
@@ -229,6 +231,7 @@ class FaultState:
                 self.shutdown_at = min(self.shutdown_at, op.time)
         elif type(value) is End:
             self.ended = op.time
+            self.stopping_at = min(self.stopping_at, max(self.shutdown_at, value.stopping_at or FOREVER))
         elif type(value) not in _WITHOUT_EFFECT:
             self._feed_report(op, str(op.process), value)
             return True
@@ -302,6 +305,8 @@ class FaultState:
         starts = [fault.since for fault in self.faults.values() if fault.saved and fault.target & down]
         if starts:
             self.graceful_stops.append((max(starts), op.time, self.explaining & self.effects.downs))
+        if self.phase == "end":  # the `end` of an earlier version does not say when that began
+            self.stopping_at = min(self.stopping_at, op.time)
 
     def _feed_condition(self, op: Op, host: str, value: Any) -> None:
         if type(value) is Repaired:

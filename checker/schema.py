@@ -702,6 +702,8 @@ class End(msgspec.Struct):
     """How long servers ran before the time at which the history has their first reports."""
     setup_exits: dict[str, int] = {}
     """Host -> how often its server exited before it first joined, and was restarted.  The history leaves those out."""
+    stopping_at: Count | None = None
+    """The run time, in ns, at which the run began to stop its servers."""
 
 
 SORTED_TYPES: tuple[type, ...] = (

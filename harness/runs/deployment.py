@@ -512,7 +512,7 @@ class Deployment:
         self._status_poller.stop()
         self._probations.stop()
         self.order.on_shutdown()
-        self.intake.shutdown_ns = time.monotonic_ns()
+        self.intake.shutdown_ns = self.intake.shutdown_ns or time.monotonic_ns()
         stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
         followers = [host for host in self._servers if host not in (*self._candidates, *self._unstarted, leader)]
         answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)

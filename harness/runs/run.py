@@ -850,6 +850,8 @@ class Phases:
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         value |= {"hindered": self.host_problems} if self.host_problems else {}
         value |= {"latency": measured} if measured else {}
+        shutdown_ns = self.deployment.intake.shutdown_ns
+        value |= {"stopping_at": shutdown_ns - self.recorder.origin_ns} if shutdown_ns else {}
         value |= self.deployment.order.end_fields()
         self.recorder.note("controller", "info", "end", value)
         for problem in (

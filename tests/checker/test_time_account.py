@@ -630,11 +630,16 @@ def test_a_slow_graceful_stop_explains_an_outage_only_if_it_leaves_no_quorum(
     assert answer(judged(story, tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("lost_at", "expected"), [(100, "valid"), (95.7, "no-leader")])
-def test_no_bound_runs_once_our_shutdown_has_begun(lost_at: float, expected: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_stated", [True, False], ids=["stated", "first exit"])
+@pytest.mark.parametrize(("stopping_s", "expected"), [(99.5, "valid"), (104, "no-leader")])
+def test_bounds_run_until_we_stop_the_servers(
+    stopping_s: float, is_stated: bool, expected: str, tmp_path: Path
+) -> None:
     story = led()
     judged(story, tmp_path, epoch=1)
     story.drop("end", at=100)
-    story.state("n3", at=lost_at)
-    story.end(at=108)
+    story.state("n3", at=100)
+    if not is_stated:
+        story.add("n1", "info", "stopped", {"how": "exit", "code": 0, "asked": "stop"}, at=stopping_s)
+    story.end(at=108, stopping_at=round(stopping_s * 1e9) if is_stated else None)
     assert answer(story.check(tmp_path)) == expected

@@ -213,8 +213,11 @@ class Case:
 
     def bounds_end(self) -> float:
         """The time up to which bounds run."""
-        shutdowns = [op["time"] for op in self.sorted if op["f"] == "phase" and op["value"]["phase"] == "end"]
-        return float(min([self.known_until(), *shutdowns]))
+        at_end = [op for op, snapshot in zip(self.sorted, self.snapshots, strict=True) if snapshot.phase == "end"]
+        stops = [op["time"] for op in at_end if op["f"] == "stopped" and fields_of(op).get("asked") == "stop"]
+        if at_end and self.end and self.end.get("stopping_at"):
+            stops.append(max(at_end[0]["time"], self.end["stopping_at"]))
+        return float(min([self.known_until(), *stops]))
 
     def was_led(self) -> bool:
         """Whether anybody ever reported to be an established leader."""
