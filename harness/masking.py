@@ -2,7 +2,8 @@ r"""Keeps secrets out of what this process shows and saves, as a CI service does
 
 Whoever learns a secret calls `hide`.  Lines and files from hosts, the history, logs and errors go through `masked`.
 
-1.  A secret is found as it is, and as JSON, a URL, a shell or Base64 would write it.  So is each of its long lines.
+1.  A secret is found as it is, and as JSON, XML, a URL or a shell would write it.  So is each of its long lines.
+    A long one is also found in hex, and anywhere in a text in Base64, such as the header of HTTP's basic login.
 2.  The text keeps its length in bytes, so offsets into a log stay right.
 3.  A short secret counts only as a whole word, and one of under `CHARS_MIN` characters is too common to hide.
 
@@ -13,6 +14,8 @@ Whoever learns a secret calls `hide`.  Lines and files from hosts, the history, 
 from __future__ import annotations
 
 import base64
+import html
+import itertools
 import json
 import mmap
 import re
@@ -34,11 +37,16 @@ class Mask:
     def __init__(self, secrets: Iterable[str]) -> None:
         self.secrets = frozenset(secrets)
         forms = {form for secret in self.secrets for form in _forms(secret) if len(form) >= CHARS_MIN}
-        patterns = [
-            re.escape(form) if len(form) > WORD_CHARS_MAX else rf"(?<![A-Za-z0-9]){re.escape(form)}(?![A-Za-z0-9])"
-            for form in sorted(forms, key=len, reverse=True)
+        longest_first = sorted(map(_encode, forms), key=lambda form: (form[0], -len(form)))
+        # `re` tries alternatives one by one, at each byte of a log.  So those with the same first byte share a branch.
+        branches = [
+            b"%s(?:%s)" % (re.escape(first), b"|".join(map(_after_first_byte, group)))
+            for first, group in itertools.groupby(longest_first, key=lambda form: form[:1])
         ]
-        self._pattern = re.compile(_encode("|".join(patterns) or "(?!)"))
+        self._pattern = re.compile(b"|".join(branches) or b"(?!)")
+
+    def is_in(self, content: bytes) -> bool:
+        return self._pattern.search(content) is not None
 
     def text(self, text: str) -> str:
         return self._pattern.sub(lambda match: b"*" * len(match[0]), _encode(text)).decode(errors="surrogatepass")
@@ -55,15 +63,33 @@ def _encode(text: str) -> bytes:
     return text.encode(errors="surrogatepass")
 
 
+def _after_first_byte(form: bytes) -> bytes:
+    rest = re.escape(form[1:])
+    return rest if len(form) > WORD_CHARS_MAX else rb"(?<![A-Za-z0-9].)%s(?![A-Za-z0-9])" % rest
+
+
 def _forms(secret: str) -> Iterator[str]:
     lines = secret.strip().splitlines()
     for part in (line.strip() for line in lines if len(lines) == 1 or len(line.strip()) > WORD_CHARS_MAX):
         escaped = json.dumps(part, ensure_ascii=False)[1:-1]
         as_go_does = re.sub("[<>&]", lambda match: f"\\u{ord(match[0]):04x}", escaped)
         yield from (part, escaped, as_go_does, json.dumps(part)[1:-1], repr(part)[1:-1], part.replace("'", "'\\''"))
-        yield from (quote(_encode(part), safe=""), quote_plus(_encode(part)), shlex.quote(f" {part}")[2:-1])
-    if len(secret) > WORD_CHARS_MAX:
-        yield base64.b64encode(_encode(secret)).decode().rstrip("=")
+        yield from (escaped.replace("/", "\\/"), json.dumps(escaped)[1:-1], shlex.quote(f" {part}")[2:-1])
+        yield from (html.escape(part), html.escape(part, quote=False))
+        for in_url in (quote_plus(_encode(part)), *(quote(_encode(part), safe) for safe in ("", "/", "$&+,;="))):
+            yield from (in_url, re.sub("%..", lambda match: match[0].lower(), in_url))
+    for data in {_encode(secret), _encode(secret.strip())}:
+        if len(data) > WORD_CHARS_MAX:
+            yield from (data.hex(), data.hex().upper(), *_in_base64(data))
+
+
+def _in_base64(data: bytes) -> Iterator[str]:
+    """At each of the three offsets that it can have, without the characters that its neighbors share."""
+    for encode, (offset, shared) in itertools.product(
+        (base64.b64encode, base64.urlsafe_b64encode), enumerate((0, 2, 3))
+    ):
+        text = encode(bytes(offset) + data).decode()[shared:]
+        yield from (text.rstrip("="), re.sub(".=+", "", text))
 
 
 _masks = [Mask(())]
@@ -78,6 +104,10 @@ def hide(secrets: Iterable[str]) -> None:
 def masked(text: str) -> str:
     """The text without the secrets."""
     return _masks[0].text(text) if _masks[0].secrets else text
+
+
+def has_secret(content: bytes) -> bool:
+    return bool(_masks[0].secrets) and _masks[0].is_in(content)
 
 
 def masked_value(value: Any) -> Any:

@@ -103,6 +103,12 @@ def workload_of(
     )
 
 
+def files_of(plan: Plan) -> list[Path]:
+    """The files in which the plan's promises and its workload are defined, unless they are installed."""
+    modules = (reference.rpartition(":")[0] for reference in (*(plan.promises or ()), plan.workload.custom_client))
+    return [Path(module) for module in modules if module.endswith(".py")]
+
+
 def name_problems(references: Iterable[str]) -> list[str]:
     """Why these promises cannot be told apart, from each other or from ours."""
     names = [name_of(reference) for reference in references]

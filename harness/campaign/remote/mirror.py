@@ -36,7 +36,7 @@ from onethrone.harness.systems import notation, uploads
 from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.lease.file import store_file
-from onethrone.harness.systems.toml_system import programs, schema, sources
+from onethrone.harness.systems.toml_system import schema, sources
 
 _FOLDER = File(stat.S_IFDIR)
 _RUN_DEPTH = 3
@@ -97,7 +97,7 @@ def _descriptions(plan: CampaignPlan) -> Iterator[Path]:
             if compose := schema.compose_file_of(path, its_settings):
                 yield from map(_absolute, [compose, *copies.folder_of(compose).glob(f"{copies.MOUNT_PREFIX}*")])
             yield from (_absolute(sources.find(path, name)) for name in sources.names(document, its_settings))
-            if (note := sources.folder_of(path) / programs.ORIGIN).is_file():
+            if (note := sources.folder_of(path) / sources.ORIGIN).is_file():
                 yield _absolute(note)
             if store := store_file(document, path, its_settings):
                 pending.append((Path(store.name), notation.settings_table(store.settings)))
@@ -131,7 +131,7 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
     try:
         for path, is_named in needed.items():
             packed[_name(path)] = _pack(path, follow_link=is_named)
-            if path.name == programs.ORIGIN and (origin := path.read_bytes().lstrip(b"/")):
+            if path.name == sources.ORIGIN and (origin := path.read_bytes().lstrip(b"/")):
                 packed.setdefault(origin, _FOLDER)
     except OSError as error:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
@@ -168,7 +168,7 @@ class Mirror:
         if kit.secrets:
             os.environ[compose_file.INHERITED] = kit.secrets
         for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
-            if path.name == programs.ORIGIN:
+            if path.name == sources.ORIGIN:
                 path.write_bytes(self._root + path.read_bytes())
             elif path.suffix == notation.FILE and _is_description(path):
                 path.write_bytes(self.rooted(self._with_rooted_uploads(path.read_bytes())))

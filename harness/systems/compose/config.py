@@ -104,5 +104,6 @@ def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[st
     text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
     text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1it is no valid NAME=VALUE", text)
     remedy = f"It needs a value for {join_with_and(unset)}, in your environment or in .env." if unset else ""
-    mask = Mask(value for name, value in variables.items() if not secrets.is_harmless(name, value, ()))
+    private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
+    mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
     return UsageError(f"Compose rejects it: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

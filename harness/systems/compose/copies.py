@@ -47,6 +47,8 @@ class Header(msgspec.Struct, frozen=True):
     """Those that stand for secrets."""
     mounts: dict[str, dict[str, int]]
     """By its path on the original's machine, the modes of the files and folders of each mount that travels."""
+    masked: list[str] = []
+    """Those of the `variables` whose values, and their parts, the run masked."""
 
 
 class Copy(NamedTuple):
@@ -114,10 +116,13 @@ def _file(copy: Path, name: str, mode: int) -> File:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(folder_of(copy) / name)) from None
 
 
-def variables_in(folder: Path) -> list[str]:
-    """The variables that stand for secrets in all copies below a folder.  Raises OSError."""
+def variables_in(folder: Path) -> dict[str, bool]:
+    """The variables that stand for secrets in all copies below a folder, and whether each was masked.
+
+    Raises OSError.
+    """
     parsed = (_parse(path) for path in sorted(files.walk(folder)) if is_compose_file(path))
-    return list(dict.fromkeys(name for each in parsed if each for name in each[1].variables))
+    return {name: name in header.masked for _, header in filter(None, parsed) for name in header.variables}
 
 
 def listing(path: Path) -> list[str] | None:

@@ -88,12 +88,21 @@ def _inherited() -> dict[str, dict[str, str]]:
 def _read(path: Path, *_: object) -> Project:
     if saved := copies.read(path):
         values = _secrets_for(saved.header, path)
-        masking.hide(secrets.telling(values, saved.document))
+        masked, _ = _hide(values, saved.document, saved.header.origin)  # the values may not be the first run's
+        saved = saved._replace(header=msgspec.structs.replace(saved.header, masked=masked))
         whole = _checked(secrets.filled(saved.document, values), path, saved)
     else:
         saved, values, whole = _read_original(path)
     services = model.services(whole, saved.header.origin, saved.trees, values)
     return Project(name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved)
+
+
+def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -> tuple[list[str], masking.Mask]:
+    """Mask these secrets from now on.  Returns the variables of those that can be masked, and their mask."""
+    by_variable = secrets.to_mask(values, document, origin)
+    mask = masking.Mask(text for texts in by_variable.values() for text in texts)
+    masking.hide(mask.secrets)
+    return list(by_variable), mask
 
 
 # ---- the original ----------------------------------------------------------------------------------------------------
@@ -102,20 +111,19 @@ def _read(path: Path, *_: object) -> Project:
 def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
     loaded = config.load(path)
     separator = secrets.Separator(loaded.written, loaded.variables)
-    masking.hide(secrets.telling(separator.variables, loaded.written))
+    _hide(separator.variables, loaded.written, str(path))
     _checked(secrets.filled(loaded.model, {}), path)
     document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
     document["services"] = {name: separator.service(name, each) for name, each in document["services"].items()}
     for key in {"secrets", "configs"} & document.keys():
         document[key] = {name: _content(key, name, each, separator, loaded) for name, each in document[key].items()}
-    hidden = secrets.telling(separator.values, loaded.written)
-    masking.hide(hidden)
+    masked, mask = _hide(separator.values, document, str(path))
     whole = msgspec.convert(secrets.filled(document, separator.values), Model)
     trees = {
-        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), path.parent, hidden)
+        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), path.parent, mask)
         for name in whole.services
         for key, _, content in whole.mounts_of(name)
-        if content.file
+        if content.file and not _depends_on_secret(content.file, separator.variables, mask)
     }
     small = {source: tree for source, tree in trees.items() if tree and copies.fits(source, tree)}
     _refuse(path, list(_address_problems(whole, small)))
@@ -123,9 +131,16 @@ def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
         origin=str(path),
         notes=[*loaded.notes, *_assumptions(whole, loaded.written), *keys.notes(keys.findings(loaded.model))],
         variables=list(separator.values),
+        masked=masked,
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
     )
     return Copy(document, header, small), separator.values, whole
+
+
+def _depends_on_secret(source: str, variables: Mapping[str, str], mask: masking.Mask) -> bool:
+    """Whether a mount's path has a secret in it, or comes from a variable such as `KEY_DIR`."""
+    paths = (os.path.normpath(value).lstrip("./~") for value in variables.values() if "/" in value)
+    return mask.is_in(os.fsencode(source)) or any(path and path in source for path in paths)
 
 
 def _content(
@@ -234,7 +249,7 @@ def _secrets_for(header: Header, path: Path) -> dict[str, str]:
             known = _read_original(Path(header.origin))[1] | known
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(
-            f"a run keeps no secrets, and this one needs {join_with_and(missing)}",
+            f"this copy leaves its secrets out, and needs {join_with_and(missing)}",
             where=str(path),
             remedy="Set each in your environment. This file shows where it is used.",
         )

@@ -10,10 +10,10 @@ import contextlib
 import itertools
 import os
 import stat
-from collections.abc import Collection
 from pathlib import Path
 
 from onethrone.harness.common import files
+from onethrone.harness.masking import Mask
 from onethrone.harness.systems.containers import File
 from onethrone.harness.systems.toml_system.sources import may_be_secret
 
@@ -50,13 +50,11 @@ def refusal(source: str) -> str:
     return ""
 
 
-def small_tree(source: Path, project: Path, secrets: Collection[str]) -> Tree | None:
+def small_tree(source: Path, project: Path, secrets: Mask) -> Tree | None:
     """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker.
 
     `project` is the folder of the Compose file.  Outside of it, a file that is hidden or private may be a secret.
     """
-    if any(secret in str(source) for secret in secrets):
-        return None
     if not os.path.lexists(source):
         return {".": File(stat.S_IFDIR | 0o777)}
     root, tree, room = Path(os.path.realpath(source)), Tree(), BYTES_MAX
@@ -75,8 +73,7 @@ def small_tree(source: Path, project: Path, secrets: Collection[str]) -> Tree | 
             tree[str(path.relative_to(root))] = File(mode, content)
     except OSError:
         return None
-    has_secret = any(secret.encode() in file.content for secret in secrets for file in tree.values())
-    return None if has_secret else tree
+    return None if any(secrets.is_in(file.content) for file in tree.values()) else tree
 
 
 def _may_travel(path: Path) -> bool:

@@ -5,42 +5,76 @@ of an `environment` entry that is passed through.  The rules:
 
 1.  A value from outside is a secret, unless it is plainly harmless.  Then the run's copy has it, and reproduces it.
 2.  It is never harmless if its name suggests a secret.  Otherwise it is if it says where things run (an image, a host's
-    name, a path), if its name suggests a setting, or if it has only numbers and words that the files contain.
+    name, a path), if it has only numbers and words that the files contain, or if its name suggests a setting and
+    nothing in it looks like a key.
 3.  The content of an entry of `secrets` is always a secret.
 4.  In the run's copy, a secret is `${NAME}`.  Whoever runs that copy sets the variable.
+5.  Servers print what they parsed, so the parts of a secret are masked too: a password in a URL or after a user's name,
+    the value of a key whose name suggests a secret, an item of a list of secrets, and any word that looks random.
+6.  What logs need is not masked, since patterns read them: a word of the files or of an election, a path, and a plain
+    value under a name such as `host` or `DB_USER`.
 
 >>> [is_harmless(*each, {"db"}) for each in [("PEERS", "http://db:80"), ("X", "hunter2"), ("DB_PASSWORD", "db")]]
 [True, False, False]
+>>> sorted(to_mask({"CONN": "host=pg01.example.com password=tiger"}, {})["CONN"])
+['host=pg01.example.com password=tiger', 'tiger']
 """
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import json
+import os
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
+from urllib.parse import unquote
 
 from onethrone.harness import masking
 
 _SECRET_NAME = re.compile(
-    r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin)(?![a-z])|token|key|cred|auth|salt|cookie|priv", re.I
+    r"secret|(?<!by)pass(?!ed|ive)|.pwd|(?<![a-z])(pw|pin|psk|sig|jwt)(?![a-z])|token|key|cred|auth|salt|cookie|priv"
+    r"|webhook|bearer|signature",
+    re.I,
 )
 _SETTING_NAME = re.compile(
     r"(^|_)(name|version|tag|level|mode|state|timeout|interval|ms|size|bytes|limit|count|hosts?|dir|home|path)$|^pwd$",
     re.I,
 )
+_DESCRIPTIVE_NAME = re.compile(
+    r"(name|user|host|server|node|peer|member|addr|address|endpoint|domain|url|uri|port|db|database|keyspace|source|file"
+    r"|dir|env|environment|profile|region|zone|role|set|type|mode|method|mechanism|protocol|prefix|timeout|ttl)s?(_\d+)?$",
+    re.I,
+)
+"""Even beside a word that suggests a secret, it only describes one: `AUTH_METHOD`, `KEY_FILE`."""
 _SWITCH = re.compile(r"true|false|yes|no|on|off|none|[01]?", re.I)
 _PLAIN_WORD = re.compile(
     r"v?\d{1,5}(ms|[smhkg]b?)?|https?|tcp|localhost|true|false|yes|no|on|off|new|existing|debug|info|warn|error"
-    r"|leader|follower|candidate|primary|secondary|master|replica|standby|server|controller|broker|cluster|raft|term",
+    r"|leader|follower|candidate|primary|secondary|master|replica|standby|server|controller|broker|cluster|raft|term"
+    r"|(lead|follow|look|elect|vot|promot|demot|observ|start|stopp?)(e?[sd]?|ing|ers?|ion)|epoch|quorum|member|ready|basic|bearer",
     re.I,
 )
 """Masking one of these in a log could hide who leads."""
 _WORD = re.compile(r"[^\W_]+")
 _REFERENCE = re.compile(r"\$\$|\$\{?(\w+)")
 _PLACEHOLDER = re.compile(r"\$\$|\$\{(\w+)\}")
-_INNER = re.compile(r"^-*[\w.-]+=([^=].*)|://[^/:@]*:([^@]+)@")
-"""The value of an option, and the password in a URL.  A server may print that alone."""
+_PAIR = re.compile(
+    r"""(?<![\w.-])(?=([\w.-]+)(["']?[ \t]*[=:>]\s*|[ \t]+)(?:"((?:\\.|[^"\\])*)"|'([^']*)'|\{([^{}"]*)\}|(\S+)))"""
+)
+"""A key, a separator and a value, which may be quoted.  Matches overlap, since a value may hold further pairs."""
+_LOGIN = re.compile(r"(?:://|(?<![^\s,;=\"']))[\w.%+-]*:(?!//)(?=(\S+)@)(?:\w+:\w+:\w+/)?([^\s@]*)")
+"""The password of a URL or a DSN, up to the last `@` and up to the first.  Oracle has `jdbc:oracle:thin:user/`."""
+_ADDRESS = re.compile(
+    r"(?:://|@)(?:tcp\()?[\w.-]++(?![^\s/,]*@)|(?<![\w.-])[a-z0-9.-]+(?::\d{2,5}|\.[a-z]{2,8})(?![\w@-])"
+)
+_KEY_OR_FLAG = re.compile(r"(?<![\w.-])[\w.-]+=(?=[^\s=,;\"'])|(?<!\S)-(?:XX:[+-]?)?[\w.-]+")
+_TOKENS = (re.compile(r"[\w+/.~-]+"), re.compile(r"[\w-]+"), _WORD)
+"""A key may contain what separates it from its neighbors elsewhere, so a text is split in each of these ways."""
+_RANDOM = re.compile(r"(?=.*\d)(?=.*[A-Za-z]).{8,}|(?=(?>.*?[a-z][A-Z]){4}).{16,}|.{24,}")
+_LIKE_KEY = re.compile(r"(?=.*\d)((?=.*[a-z])(?=.*[A-Z]).{10,}|.{20,})")
+"""A word that looks random, and one that cannot be a name such as `postgres15` either."""
+_NESTING_MAX = 3
 _PLACES = "image hostname domainname container_name links networks volumes tmpfs user working_dir restart stop_signal"
 """The keys that say where and how things run.  A run's history shows them."""
 
@@ -51,16 +85,114 @@ def is_harmless(name: str, value: str, words: Collection[str]) -> bool:
         return True
     if _SECRET_NAME.search(name):
         return False
-    return _is_known(value, words) or bool(_SETTING_NAME.search(name) and re.fullmatch(r"[\w./:,+-]*", value))
+    is_release = name.lower().endswith(("version", "tag"))  # it may be the hash of a commit
+    is_plain = re.fullmatch(r"[\w./:,+-]*", value) and (is_release or _is_path(value) or not _has_key(value))
+    return _is_known(value, words) or bool(_SETTING_NAME.search(name) and is_plain)
 
 
-def telling(values: Mapping[str, str], document: Any) -> list[str]:
-    """The secrets that are worth masking.  The password `postgres` is in every line of that server's log anyway."""
-    words = _words(document)
-    inner = ["".join(groups) for value in values.values() for groups in _INNER.findall(value)]
-    every = [*values.values(), *(value for value in inner if not _is_known(value, words))]
-    long = (value for value in every if len(value.strip()) >= masking.CHARS_MIN)
-    return [value for value in long if value not in words and not (value.isalpha() and _is_known(value, ()))]
+def to_mask(values: Mapping[str, str], document: Mapping[str, Any], path: str = "") -> dict[str, set[str]]:
+    """By variable, the texts to mask for the project in `path` (rules 5 and 6).  One that has none is left out."""
+    words = _words([document, path]) | set(path.split("/"))
+    stored = {entry.get("environment") for entry in (document.get("secrets") or {}).values() if entry}
+    texts = {}
+    for variable, value in values.items():
+        name = "secret" if variable in stored else variable
+        parts = {part for part in _parts(name, value.strip()) if not _is_known(part, words)}
+        is_common = value.strip() in words or (value.strip().isalpha() and _is_known(value, ()))
+        whole = () if is_common or _is_descriptive(name, value) else (value,)
+        texts[variable] = {text for text in (*whole, *parts) if len(text.strip()) >= masking.CHARS_MIN}
+    return {variable: own for variable, own in texts.items() if own}
+
+
+def _parts(name: str, text: str, depth: int = 0) -> Iterator[str]:
+    """The secret parts of a value with this name."""
+    if depth > _NESTING_MAX or _is_descriptive(name, text):
+        return
+    members = list(_members(name, text))
+    pairs = members or list(_pairs(text))
+    for key, value in pairs:
+        is_secret = _is_secret_name(key) and not _is_path(value)
+        if is_secret:
+            yield from (value, unquote(value), re.sub(r"\\(.)", r"\1", value))
+        yield from _parts(key, value, depth + 1) if members else _items(value) if is_secret else ()
+    if members:
+        return
+    yield from (
+        form for groups in _LOGIN.findall(text) for password in groups for form in (password, unquote(password))
+    )
+    if _is_secret_name(name) or re.search("user|login|account", name, re.I):
+        yield from _items(text)
+    for token in _random_tokens(text, {value for key, value in pairs if _is_descriptive(key, value)}):
+        yield token
+        if decoded := _from_base64(token):
+            yield from (decoded, *_parts("" if decoded.startswith("{") else name, decoded, depth + 1))
+
+
+def _members(name: str, text: str) -> Iterator[tuple[str, str]]:
+    """Each string and number of a text in JSON, with its key.  Nothing for any other text."""
+    with contextlib.suppress(ValueError, RecursionError):
+        pending = [(name, json.loads(text, parse_int=str))] if text.startswith(("{", "[")) else []
+        for key, value in pending:
+            if isinstance(value, str):
+                yield key, value
+            elif isinstance(value, dict | list):
+                pending += value.items() if isinstance(value, dict) else [(key, item) for item in value]
+
+
+def _pairs(text: str) -> Iterator[tuple[str, str]]:
+    """Each key with its value.  We cannot know where a value without quotes ends, so each possible end counts."""
+    for match in _PAIR.finditer(text):
+        key, separator, *quoted, bare = match.groups("")
+        before = text[text.rfind("\n", 0, match.start()) + 1 : match.start()]
+        is_option = (key.startswith("-") or not before.strip()) and not bare.startswith("-")  # `requirepass tiger`
+        if (separator.strip() or is_option) and not before.endswith(("/", "@")):  # not the host in `//auth:80`
+            values = [bare, *(re.split(end, bare)[0] for end in (";", "&", ",", "[\"'<)}]"))] if bare else quoted
+            yield from ((key, value) for value in set(values) if value)
+
+
+def _items(text: str) -> Iterator[str]:
+    """The secrets in a list such as `first,second` or `user:password`.  A short word alone is too common."""
+    for item in map(str.strip, re.split(r"[,;|\n]", text)):
+        if login := re.fullmatch(r"[\w.@-]+:(?!//|\d{1,5}$)(\S+)", item):
+            yield login[1]
+        elif re.fullmatch(r"[^\s=:]{6,}=*", item) and not re.fullmatch(r"[A-Za-z]{,7}", item) and not _is_path(item):
+            yield item
+
+
+def _random_tokens(text: str, spared: Collection[str]) -> set[str]:
+    rest = _KEY_OR_FLAG.sub(" ", _ADDRESS.sub(lambda match: match[0] if _has_key(match[0]) else " @", text))
+    chunks = [chunk for chunk in re.split(r"[\s\"';&,]", rest) if chunk not in spared and not _is_path(chunk)]
+    tokens = {token.strip("/") for chunk in chunks for pattern in _TOKENS for token in pattern.findall(chunk)}
+    return {token for token in tokens if any(map(_RANDOM.fullmatch, _WORD.findall(token)))}
+
+
+def _from_base64(token: str) -> str:
+    """The text that a token encodes, or ""."""
+    with contextlib.suppress(ValueError):
+        text = base64.urlsafe_b64decode(f"{token}==").decode("ascii").strip()
+        return text if text.replace("\n", "").isprintable() else ""
+    return ""
+
+
+def _is_secret_name(name: str) -> bool:
+    return bool(_SECRET_NAME.search(f"_{name}")) and not _DESCRIPTIVE_NAME.search(name)  # as a key, `Pwd` is one
+
+
+def _is_descriptive(name: str, value: str) -> bool:
+    """Whether a value is a path, or only has the names or addresses that its own name suggests."""
+    is_plain = all(
+        re.fullmatch(r"([\w-]+=(?=\w+://))?(\w+://)?[\w.-]+(:\d{1,5})?/?", each) for each in value.split(",")
+    )
+    return _is_path(value) or bool(_DESCRIPTIVE_NAME.search(name) and is_plain and not _has_key(value))
+
+
+def _is_path(text: str) -> bool:
+    is_plain = re.fullmatch(r"[.~]{,2}(/[\w.-]+){2,}/?", text) and not _has_key(text)
+    return bool(is_plain) or (text.startswith("/") and os.path.exists(text))
+
+
+def _has_key(text: str) -> bool:
+    return any(map(_LIKE_KEY.fullmatch, _WORD.findall(text)))
 
 
 def _is_known(value: str, words: Collection[str]) -> bool:

@@ -1,12 +1,10 @@
 """The table `[programs]` of a TOML system.
 
-An upload's path is relative to the folder of the original file.  Uploads are too large to travel with a run, so the
-copy of the file in a run's folder gets a note of that folder instead: `thing.files/@uploads`.
+An upload's path is relative to the folder of the original file (`sources.origin`).  It is too large to travel.
 """
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import os
 import re
@@ -16,15 +14,12 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness.common import files, toml
+from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.toml_system import placeholders, sources
 
-ORIGIN = "@uploads"
-"""No copy of a file has this name, since their names are percent-encoded."""
-_PATH_BYTES_MAX = 4096
 _VERSION = "{version}"
 _WORD = r"[A-Za-z_/][\w./+-]*"
 _SIMPLE_COMMAND = re.compile(rf"\s*(?:exec +)?({_WORD})(?: [^;&|\n]*)?\s*", re.ASCII)
@@ -71,7 +66,7 @@ def is_archive(image: str) -> bool:
 
 
 def _absolute(path: str, system_file: Path) -> str:
-    return os.path.normpath(_origin(system_file) / os.path.expanduser(path))
+    return os.path.normpath(sources.origin(system_file) / os.path.expanduser(path))
 
 
 def _problems(program: Program) -> Iterator[str]:
@@ -85,21 +80,11 @@ def _problems(program: Program) -> Iterator[str]:
         yield f'{_VERSION} needs a default under [settings], as in version = "1.2.3"'
 
 
-def _origin(system_file: Path) -> Path:
-    """The folder that uploads are relative to.  On another machine, that is the folder of the copy."""
-    folder = ""
-    with contextlib.suppress(OSError):
-        if sources.has_copies(system_file):
-            folder = os.fsdecode(files.read(sources.folder_of(system_file) / ORIGIN, _PATH_BYTES_MAX))
-    return Path(folder if os.path.isdir(folder) else system_file.parent).absolute()
-
-
 def note_origin(document: toml.Document, system_file: Path, target: Path) -> None:
     """Let the copy `target` of a TOML system find its uploads.  Raises OSError."""
     entries = [entry for entry in _table(document).values() if isinstance(entry, dict)]
     if any("upload" in entry or is_archive(str(entry.get("image", ""))) for entry in entries):
-        sources.folder_of(target).mkdir(exist_ok=True)
-        files.write_atomically(sources.folder_of(target) / ORIGIN, os.fsencode(_origin(system_file)))
+        sources.note_origin(system_file, target)
 
 
 def _table(document: toml.Document) -> dict[str, Any]:

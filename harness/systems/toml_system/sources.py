@@ -3,6 +3,9 @@
 A run's folder gets a copy of `thing.toml`, and beside it a folder `thing.files` with a copy of each such file.  That
 folder is searched first, so the TOML file needs no change, wherever its files came from.  It is ignored if it is itself
 a run: otherwise a pack named `thing.files.zip` could replace the files of your own `thing.toml`.
+
+Uploads stay behind, and so does a file that contains a secret (`harness.masking`).  The copy finds them through a note
+of the original's folder: `thing.files/@uploads`.
 """
 
 from __future__ import annotations
@@ -10,17 +13,20 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 from collections.abc import Iterable, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
+from onethrone.harness import masking
 from onethrone.harness.common import files, provenance, toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.toml_system import placeholders
 
 SUFFIX = ".files"
+ORIGIN = "@uploads"
+"""No copy of a file has this name, since their names are percent-encoded."""
+_PATH_BYTES_MAX = 4096
 BYTES_MAX = 1 << 20
 """Maximum size of one file.  Larger ones are programs."""
 JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
@@ -110,14 +116,33 @@ def has_copies(system_file: Path) -> bool:
 def find(system_file: Path, source: str) -> Path:
     """The absolute path of the file that `from = source` names.  It may not exist."""
     copied = copy_path(system_file, source)
-    return (copied if has_copies(system_file) and os.path.isfile(copied) else system_file.parent / source).absolute()
+    return (copied if has_copies(system_file) and os.path.isfile(copied) else origin(system_file) / source).absolute()
+
+
+def origin(system_file: Path) -> Path:
+    """The folder with the files that stayed behind.  On another machine, that is the folder of the copy."""
+    folder = ""
+    with contextlib.suppress(OSError):
+        if has_copies(system_file):
+            folder = os.fsdecode(files.read(folder_of(system_file) / ORIGIN, _PATH_BYTES_MAX))
+    return Path(folder if os.path.isdir(folder) else system_file.parent).absolute()
+
+
+def note_origin(system_file: Path, target: Path) -> None:
+    """Let the copy `target` of a TOML system find the files that stay behind.  Raises OSError."""
+    folder_of(target).mkdir(exist_ok=True)
+    files.write_atomically(folder_of(target) / ORIGIN, os.fsencode(origin(system_file)))
 
 
 def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
     """Copy the files that a TOML system names, for its copy `target`.  Raises OSError."""
     for source in sources:
         folder_of(target).mkdir(exist_ok=True)
-        shutil.copyfile(find(system_file, source), copy_path(target, source))
+        content = files.read(find(system_file, source), BYTES_MAX)
+        if masking.has_secret(content):
+            note_origin(system_file, target)
+        else:
+            copy_path(target, source).write_bytes(content)
 
 
 def copy_path(system_file: Path, source: str) -> Path:

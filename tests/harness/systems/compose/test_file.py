@@ -254,6 +254,13 @@ def test_an_error_of_compose_quotes_no_secret(tmp_path: Path, files: dict[str, s
     assert "quoted-by-compose" not in refusal(tmp_path, files)
 
 
+def test_an_error_of_compose_keeps_its_path_and_its_words(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"OLDPWD": str(tmp_path.parent), "WHO": tmp_path.name, "SUDO_USER": "services"}.items():
+        monkeypatch.setenv(name, value)
+    message = refusal(tmp_path, {"compose.yaml": "services: {a: {imag: x}}"})
+    assert f"validating {tmp_path}/compose.yaml: services" in message
+
+
 SECRETS = {
     "compose.yaml": """
 include: [more/included.yaml]
@@ -300,7 +307,7 @@ def test_a_copy_has_no_secret_and_says_which_it_needs(tmp_path: Path, monkeypatc
     assert "port 5" in saved
     assert "s3cr3t" not in saved + repr(project)
     assert "--weak=${DB_PASSWORD}" in saved
-    assert copies.variables_in(copy.parent) == list(project.secrets)
+    assert copies.variables_in(copy.parent) == {name: name != "DB_PASSWORD" for name in project.secrets}
     assert file.read(copy) == project, "the original supplies the secrets"
 
     (tmp_path / "mine/compose.yaml").unlink()

@@ -57,7 +57,7 @@ unique-leader = "always"
 convergence = "60s"
 """
 CHATTY = """#!/bin/sh
-leak="$1 $IN_ENV_FILE $PASSED_THROUGH $(cat /run/secrets/stored)"
+leak="$1 ${IN_ENV_FILE##*=} $PASSED_THROUGH $(cat /run/secrets/stored)"
 echo "ERROR: I know $leak, which has ${#leak} characters"
 if [ "$HOSTNAME" = a ]; then echo "leads in term 1 with $leak"; else echo "follows a in term 1 with $leak"; fi
 [ -f /data/keep ] && rm /data/keep && echo "removed my copy"; touch /data/new /data/link/new
@@ -100,7 +100,7 @@ def project(folder: Path, registry: images.Registry, server: str, monkeypatch: p
     (folder / "app").mkdir(parents=True)
     contents = {"compose.yaml": COMPOSE, "thing.toml": SYSTEM, "app/server": server, "stored": f"{SECRET}-four\n"}
     contents[".env"] = f"REGISTRY={registry.address}\nTAG=nightly\nIN_COMMAND={SECRET}-one"
-    contents["app.env"] = f"IN_ENV_FILE={SECRET}-two"
+    contents["app.env"] = f"IN_ENV_FILE=host=a password={SECRET}-two"
     for name, content in contents.items():
         (folder / name).write_text(content)
     (folder / "app/server").chmod(0o755)
@@ -149,6 +149,8 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     (data / "keep").touch()
     (data / "link").symlink_to(data)
     (tmp_path / "mine/compose.override.yaml").write_text("services: {a: {volumes: ['./data:/data']}}")
+    (tmp_path / "mine/client.conf").write_text(f"login {SECRET}-two")
+    system.write_text(f'{SYSTEM}[files]\n"client.conf" = {{ from = "client.conf" }}')
     faults = schedule({"kind": "kill", "targets": "n3", "for_s": 0.5})
     output = succeeds("run", "--system", system, "--schedule", faults, codes=(0, 2))
     assert "`mem_limit` of a, b, c and helper is ignored" in output
@@ -162,7 +164,10 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
 
     output = succeeds("pack", run, "--out", "sent.zip")
     assert "its receiver must set IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
+    assert "masked: the values of IN_COMMAND, IN_ENV_FILE, PASSED_THROUGH and STORED" in output
+    assert "nothing else was masked" in output
     assert f"does not include {data}" in output
+    assert "does not include client.conf" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
     assert "--password=" in succeeds("run", "--plan", run / "plan.toml", "--dry-run")
