@@ -36,7 +36,9 @@ from onethrone.api import Run
 from onethrone.cluster import Cluster, describe_unknown
 from onethrone.errors import HarnessError, PromiseViolated, UnknownVerdictWarning, UsageError, WaitTimeout
 from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.plan import candidate_options
 from onethrone.harness.results import folder as folders
+from onethrone.harness.systems import notation
 from onethrone.nemesis import SEED_MAX
 
 SHARED = "onethrone_shared_cluster"
@@ -405,6 +407,8 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
                 raise UsageError("only the system can be given without a keyword", where=node.nodeid, remedy=remedy)
             options |= dict(zip(["system"], marker.args, strict=False)) | dict(marker.kwargs)
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
+    if given["system"] and "candidate" in options:  # the command line replaces the whole system
+        options = {name: value for name, value in options.items() if name not in candidate_options.KEYWORDS}
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
         options["yes_i_own_these_hosts"] = True
@@ -432,8 +436,10 @@ def _keywords(config: pytest.Config, texts: dict[str, str | None], folder: Path)
     keywords: dict[str, Any] = {name: text for name, text in texts.items() if text}
     for name in keywords.keys() & {"results", "ssh_config"}:
         keywords[name] = folder / Path(keywords[name]).expanduser()
-    if keywords.get("system", "").endswith(".toml") and (folder / keywords["system"]).is_file():
-        keywords["system"] = str(folder / keywords["system"])
+    if system := keywords.get("system"):
+        keywords["system"] = notation.with_files(
+            system, lambda name: str(folder / name) if (folder / name).is_file() else name
+        )
     if "seed" in keywords:
         keywords["seed"] = _number(config, "seed", keywords["seed"])
     return keywords

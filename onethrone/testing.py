@@ -15,17 +15,20 @@ Example:
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone.checker import synonyms
+from onethrone.harness.common import provenance
 from onethrone.harness.shrink.case_file import SavedCase, parse
 
 if TYPE_CHECKING:
     from onethrone.api import Run
 
-__all__ = ["CaseRun", "FailingCase", "failing_case", "held"]
+__all__ = ["CaseRun", "FailingCase", "failing_case", "find_project", "held"]
 
 
 @dataclass(frozen=True)
@@ -89,6 +92,39 @@ def failing_case(text: str) -> FailingCase:
         UsageError: The text is not a valid case.  The message names the field that is wrong.
     """
     return FailingCase(parse(text))
+
+
+def find_project(here: Path, path: str, files: Sequence[str], *, written_in: str) -> Path:
+    """Find the folder of your code, for a test that you may have moved.
+
+    A test that has moved searches the folders above it, up to the root of its repository.  It skips the folders of
+    runs, which hold copies.
+
+    Args:
+        here: The folder of the test.
+        path: The relative path to the code, from the folder in which the test was written.
+        files: The files by which to recognize that code.
+        written_in: The end of the path of the folder in which the test was written.
+
+    Returns:
+        The folder that has more of these files than any other, or else `path` from `here`.  It may lack some.
+    """
+    here = here.resolve()
+    expected = Path(os.path.normpath(here / path))
+    if here.as_posix().endswith(f"/{written_in}"):
+        return expected
+    down = [part for part in Path(path).parts if part != ".."]
+    folders: set[Path] = set()
+    for above in (here, *here.parents):
+        folders |= {above.joinpath(*down[start:]) for start in range(len(down) + 1)}
+        if os.path.exists(above / ".git"):
+            break
+    counts = {
+        folder: sum(os.path.exists(folder / name) and not provenance.in_run(folder / name) for name in files)
+        for folder in folders
+    }
+    best = [folder for folder, count in counts.items() if count and count == max(counts.values())]
+    return best[0] if len(best) == 1 else expected
 
 
 def held(run: Run, promise: str) -> bool:

@@ -238,7 +238,7 @@ def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> 
         return
     test = campaign / quickest.case.test
     if fix:
-        own = (path for path in sorted(test.parent.glob("*.toml")) if not path.name.startswith("test_"))
+        own = (path for path in sorted(test.parent.parent.glob("*.toml")) if path.name != "plan.toml")
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
     yield NextStep(f"Run the test of {quickest.case.promise}", shlex.join(["pytest", str(test)]))

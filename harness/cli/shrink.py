@@ -295,7 +295,7 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
-    from onethrone.harness.plan import written_schedule
+    from onethrone.harness.plan import originals, written_schedule
     from onethrone.harness.plan.schema import host_names
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.report.next_steps import story_of
@@ -304,6 +304,8 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     promises, suspects = _what_broke(options, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
+    for notice in originals.notices(plan):
+        progress.log(notice)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(
             plan, schedule, promises, suspects, folder, effort, progress, Trust("trust" in options.of_run)

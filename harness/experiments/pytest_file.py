@@ -2,7 +2,8 @@
 
     test/test_pysyncobj_durability.py      the system, its release and settings, and the faults as data
     test/test_pysyncobj_durability.toml    only if the plan has more than that, such as observers or bounds
-    test/thing.toml, thing.files/          only for a system or a lease that a file describes
+    test/thing.toml, thing.files/          only for a system file that has no original here (`plan.originals`)
+    .packed-test/                          otherwise, the test with that copy, for a pack
 
 The rules:
 
@@ -12,29 +13,35 @@ The rules:
 2.  A run counts only if it shows that the promise held.  Others are repeated a few times, and then the test fails.
 3.  The test gives no consent to touch hosts.
 4.  The case may come from anybody's run, so none of its text can become code.
+5.  The test runs the user's current code, so that a fix makes it pass.  It names that code relative to one folder, the
+    *project*, which it finds relative to itself.  A test that can only run a copy warns of that.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
+import sys
 import textwrap
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from types import ModuleType
+from typing import Any, NamedTuple
 
 import msgspec
 import tomli_w
 
 from onethrone.checker.plural import plural
 from onethrone.harness.experiments.bisect.search import miss_probability
-from onethrone.harness.plan import trust
+from onethrone.harness.plan import custom, originals, trust
 from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.originals import Original
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import version
-from onethrone.harness.results.shrink_file import TEST, Case
+from onethrone.harness.results.shrink_file import PACKED_TEST, TEST, Case
 from onethrone.harness.runs.dry_run import describe_fault
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.lease import file as system_file
@@ -58,20 +65,14 @@ _TEMPLATE = '''"""{title}
 
 {story}
 
-Onethrone {version} wrote this test. It needs pytest and Onethrone. To run it, and to try another release:
+Onethrone {version} wrote this test. It needs pytest and Onethrone. To run it:
 
-    pytest {file}
-    pytest {file} --onethrone-system {other_release}
+    pytest {file}{other_release}
 """
 
-import warnings
-{path_import}
-import pytest
+{imports}
 
-import onethrone
-from onethrone.testing import held
-
-{here}SYSTEM = {system}
+{definitions}
 SETTINGS = {settings}
 PROMISE = {promise}
 
@@ -86,12 +87,11 @@ SCHEDULE = {{
 
 
 @pytest.mark.onethrone(
-    system=SYSTEM,
     settings=SETTINGS,
 {keywords}
 )
-def test_{name}_holds(onethrone_options):
-    unknown, passed = [], 0
+def test_{name}_holds({fixtures}):
+{preparation}    unknown, passed = [], 0
     while passed < RUNS:
         run = onethrone.run(schedule=SCHEDULE, **onethrone_options)
         outcome = f"{{run.summary}}\\nreport: {{run.report}}\\nagain: {{run.command}}"
@@ -107,6 +107,27 @@ def test_{name}_holds(onethrone_options):
             problem = f"{{len(unknown)}} runs cannot tell whether {{PROMISE}} holds."
             pytest.fail("\\n\\n".join([problem, *unknown]), pytrace=False)
 '''
+
+_PROJECT = """
+# This test runs your current code. It finds these files even if you move its folder within your project.
+FILES = {files}
+PROJECT = find_project(HERE, {path}, FILES, written_in={written_in})
+"""
+_ENTER_PROJECT = """\
+    if missing := [name for name in FILES if not (PROJECT / name).exists()]:
+        problem = f"This test runs your current code, but {PROJECT} has no {missing[0]}."
+        pytest.fail(f"{problem} Restore it, or correct PROJECT and the paths in {__file__}.", pytrace=False)
+    monkeypatch.chdir(PROJECT)
+"""
+_SET_ENVIRONMENT = """\
+    for name, default in ENVIRONMENT.items():
+        monkeypatch.setenv(name, os.environ.get(name, default))
+"""
+_WARN_OF_COPY = """\
+    if onethrone_options["system"] == SYSTEM:
+        remedy = "To test your current code, give its system file to --onethrone-system."
+        warnings.warn(f"This test runs the copy of the code in {HERE}. {remedy}", stacklevel=1)
+"""
 
 
 def runs_needed(failures: int, runs: int) -> int:
@@ -124,31 +145,46 @@ def _risk(failures: int, runs: int, passes: int) -> float:
 
 def write(plan: Plan, schedule: Schedule, case: Case, story: str, out: Path) -> Path:
     """Replace the folder of the test in a case's folder `out`, and return the test's file.  Raises OSError."""
-    folder = out / TEST
-    if folder.exists():
-        shutil.rmtree(folder)
+    for folder in (out / TEST, out / PACKED_TEST):
+        if folder.exists():
+            shutil.rmtree(folder)
+    original = originals.of(Path(plan.system), _values(plan)) if notation.is_file(plan.system) else None
+    if original:
+        _write(plan, schedule, case, story, out / PACKED_TEST, None)
+    return _write(plan, schedule, case, story, out / TEST, original)
+
+
+def _write(plan: Plan, schedule: Schedule, case: Case, story: str, folder: Path, original: Original | None) -> Path:
     folder.mkdir()
     name = Path(plan.system).stem if notation.is_file(plan.system) else plan.system
     file = folder / f"test_{_identifier(name)}_{_identifier(case.promise)}.py"
-    release, settings = _release_and_settings(plan)
-    keywords = list(_keywords(plan))
+    release, settings = _release_and_settings(plan, original)
+    code = _code(plan, original, settings, folder.resolve())
+    if code.is_copy:
+        system_file.copy(Path(plan.system), folder / Path(plan.system).name, _values(plan))
+    definitions, keywords = list(code.definitions()), list(_keywords(plan, code))
+    if original and "candidate" in original.options:
+        keywords[:0] = [f"{keyword}={code.literal(value)}," for keyword, value in original.options.items()]
+    else:
+        keywords.insert(0, "system=SYSTEM,")
+        by_host = (f"{host}={system}" for host, system in plan.hosts.systems.items())
+        definitions.append(
+            f"SYSTEM = {code.literal(','.join([str(notation.SystemSpec(plan.system, release)), *by_host]))}"
+        )
     if rest := _rest_of_plan(plan):
         trust.write(file.with_suffix(".toml"), tomli_w.dumps(rest))
         keywords.append(f"plan=HERE / {_literal(file.with_suffix('.toml').name)},")
-    is_file = notation.is_file(plan.system)
-    if is_file:
-        system_file.copy(Path(plan.system), folder / Path(plan.system).name, msgspec.structs.asdict(_settings(plan)))
     runs = runs_needed(case.failures, case.runs)
+    other_release = f"\n    pytest {file.name} --onethrone-system {_prose(Path(plan.system).name)}@VERSION"
     text = _TEMPLATE.format(
         title=_prose(f"{name} {release} breaks {case.promise}.".replace("  ", " ")),
         story=_prose(story),
         version=version.number(),
         file=file.name,
-        other_release=_prose(f"{Path(plan.system).name}@VERSION"),
-        path_import="from pathlib import Path\n" if is_file or rest else "",
-        here="HERE = Path(__file__).parent\n" if is_file or rest else "",
-        system=_system(plan, release),
-        settings=_literal(settings),
+        other_release=other_release if release else "",
+        imports="\n".join(code.imports()),
+        definitions="\n".join(definitions),
+        settings=code.literal(settings),
         promise=_literal(case.promise),
         arithmetic=_comment(_arithmetic(case.failures, case.runs, runs)),
         runs=runs,
@@ -156,6 +192,8 @@ def write(plan: Plan, schedule: Schedule, case: Case, story: str, out: Path) -> 
         schedule=textwrap.indent("\n".join(_schedule(schedule, plan)), "    "),
         keywords=textwrap.indent("\n".join(keywords), "    "),
         name=_identifier(case.promise),
+        fixtures="onethrone_options" + ", monkeypatch" * bool(code.files),
+        preparation=code.preparation(),
     )
     file.write_text(text, encoding="utf-8")
     return file
@@ -171,6 +209,90 @@ def _arithmetic(failures: int, tries: int, runs: int) -> str:
     )
 
 
+# ---- the user's code -------------------------------------------------------------------------------------------------
+
+
+class _Code(NamedTuple):
+    """How the test in the folder `here` reaches the code that it runs."""
+
+    here: Path
+    project: Path
+    files: list[str]
+    """What it needs of the project, relative to that.  A test without any has no project."""
+    paths: dict[str, tuple[str, str]]
+    """What to write for an absolute path: a constant of the test, and the path from there."""
+    environment: dict[str, str]
+    is_copy: bool
+
+    def imports(self) -> Iterator[str]:
+        yield from ["import os"] * bool(self.environment)
+        yield "import warnings\nfrom pathlib import Path\n\nimport pytest\n\nimport onethrone"
+        yield f"from onethrone.testing import {'find_project, ' * bool(self.files)}held"
+
+    def definitions(self) -> Iterator[str]:
+        yield "HERE = Path(__file__).parent"
+        if self.files:
+            shared = Path(os.path.commonpath([self.project, self.here]))
+            yield _PROJECT.format(
+                files=_literal(self.files),
+                path=_literal(os.path.relpath(self.project, self.here)),
+                written_in=_literal(os.path.relpath(self.here, shared.parent)),
+            )
+        if self.environment:
+            yield "# What the Compose file took from the shell of the failing run. Your own values come first."
+            yield f"ENVIRONMENT = {self.literal(self.environment)}"
+
+    def preparation(self) -> str:
+        steps = {_ENTER_PROJECT: self.files, _SET_ENVIRONMENT: self.environment, _WARN_OF_COPY: self.is_copy}
+        return "".join(step for step, is_needed in steps.items() if is_needed)
+
+    def literal(self, value: object) -> str:
+        """An expression for a value, in which no path of the user's code is absolute."""
+        return _literal(value, self._text)
+
+    def _text(self, text: str) -> str:
+        known = "|".join(map(re.escape, sorted(self.paths, key=len, reverse=True))) or "(?!)"
+        first, *rest = re.split(rf"(?<![\w./-])({known})(?![\w.-])", text)
+        template = _without_fields(first)
+        for path, after in zip(rest[::2], rest[1::2], strict=True):
+            constant, relative = self.paths[path]
+            template += f"{{{constant}}}" + _without_fields(f"/{relative}".removesuffix("/.") + after)
+        return f"f{_quoted(template)}" if rest else _quoted(text)
+
+
+def _code(plan: Plan, original: Original | None, settings: dict[str, Any], here: Path) -> _Code:
+    """The project is the original's folder, or that from which a plug-in was imported, or that of any other file."""
+    systems = [notation.name_in(text) for text in (plan.system, *plan.hosts.systems.values())]
+    modules = [sys.modules.get(name.partition(":")[0]) for name in systems if ":" in name]
+    plug_ins = [Path(module.__file__) for module in modules if module and module.__file__ and _is_local(module)]
+    needed = [Path(os.path.normpath(Path(original.folder, name))) for name in original.needed] if original else []
+    needed += [*plug_ins, *custom.files_of(plan)]
+    needed += [Path(name) for name in systems if notation.is_file(name) and name != plan.system]
+    needed += _paths_in_working_directory([plan.hosts.ssh_config, *settings.values()])
+    project = Path(original.folder) if original else needed[0].parent if needed and not plug_ins else Path.cwd()
+    relative = {str(path): os.path.relpath(path, project) for path in needed}
+    paths = {path: ("PROJECT", name) for path, name in relative.items()}
+    if needed and project != project.parent:
+        paths[str(project)] = ("PROJECT", ".")
+    if is_copy := notation.is_file(plan.system) and not original:
+        paths[plan.system] = ("HERE", Path(plan.system).name)
+    elif original and "system" in original.options:
+        paths[plan.system] = ("PROJECT", original.options["system"])
+    return _Code(here, project, list(relative.values()), paths, original.environment if original else {}, is_copy)
+
+
+def _is_local(module: ModuleType) -> bool:
+    """Whether it was imported from the working directory, and not from a virtual environment in there."""
+    top, file = Path.cwd() / module.__name__.partition(".")[0], Path(module.__file__ or "")
+    return file == top.with_suffix(".py") or file.is_relative_to(top)
+
+
+def _paths_in_working_directory(values: list[Any]) -> list[Path]:
+    """Such a value is a file of the user's, like a build.  Any other path may be one on the hosts."""
+    items = [item for value in values for item in (value if isinstance(value, list | tuple) else [value])]
+    return [Path(item) for item in items if str(item).startswith(f"{Path.cwd()}/") and os.path.exists(item)]
+
+
 # ---- the plan --------------------------------------------------------------------------------------------------------
 
 
@@ -178,35 +300,30 @@ def _settings(plan: Plan) -> msgspec.Struct:
     return plan.system_settings or registry.load(plan.system).Settings()
 
 
-def _release_and_settings(plan: Plan) -> tuple[str, dict[str, Any]]:
-    """The release, also if it is today's default; and the other settings that differ from their defaults."""
+def _values(plan: Plan) -> dict[str, Any]:
+    return msgspec.structs.asdict(_settings(plan))
+
+
+def _release_and_settings(plan: Plan, original: Original | None) -> tuple[str, dict[str, Any]]:
+    """The release, also if it is today's default; and the other settings that differ from their defaults.
+
+    The default release of the user's own file is left out, since a new one there may be the fix.
+    """
     settings = msgspec.to_builtins(_settings(plan))
-    release = settings.pop("version") if re.fullmatch(r"[\w.+!-]+", str(settings.get("version") or "")) else ""
     defaults = msgspec.to_builtins(registry.load(plan.system).Settings())
+    is_stated = not original or ("system" in original.options and settings.get("version") != defaults.get("version"))
+    has_release = is_stated and re.fullmatch(r"[\w.+!-]+", str(settings.get("version") or ""))
+    release = settings.pop("version") if has_release else ""
     return release, {key: value for key, value in settings.items() if value != defaults.get(key)}
 
 
-def _system(plan: Plan, release: str) -> str:
-    """An expression for the system in the notation of `--system`, with the copy of its file."""
-    by_host = (f"{host}={system}" for host, system in plan.hosts.systems.items())
-    text = ",".join([str(notation.SystemSpec(plan.system, release)), *by_host])
-    if not notation.is_file(plan.system):
-        return _literal(text)
-    parts = [*text.split(plan.system), Path(plan.system).name]
-    *around, name = (part.replace("{", "{{").replace("}", "}}") for part in parts)
-    return "f" + _literal(f"{{HERE}}/{name}".join(around))
-
-
-def _keywords(plan: Plan) -> Iterator[str]:
+def _keywords(plan: Plan, code: _Code) -> Iterator[str]:
     spec = host_spec(plan.hosts)
     consent = "" if spec.provisioned else "  # they need --onethrone-yes-i-own-these-hosts"
     yield f"hosts={_literal(spec.text if spec.provisioned else ','.join(spec.names))},{consent}"
     yield f"seed={plan.seed},"
     paths = {"ssh_config": plan.hosts.ssh_config, "promises": plan.promises, "workload": plan.workload.client}
-    for keyword, value in paths.items():
-        if value:
-            is_local = "/" in str(value)
-            yield f"{keyword}={_literal(value)}," + ("  # change this path on another machine" if is_local else "")
+    yield from (f"{keyword}={code.literal(value)}," for keyword, value in paths.items() if value)
 
 
 def _rest_of_plan(plan: Plan) -> dict[str, Any]:
@@ -241,12 +358,21 @@ def _schedule(schedule: Schedule, plan: Plan) -> Iterator[str]:
 # ---- text that cannot become code ------------------------------------------------------------------------------------
 
 
-def _literal(value: object) -> str:
+def _quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False) if text.isprintable() else ascii(text)
+
+
+def _without_fields(text: str) -> str:
+    """Text for an f-string."""
+    return text.replace("{", "{{").replace("}", "}}")
+
+
+def _literal(value: object, of_text: Callable[[str], str] = _quoted) -> str:
     if isinstance(value, dict):
-        return f"{{{', '.join(f'{_literal(key)}: {_literal(part)}' for key, part in value.items())}}}"
+        return f"{{{', '.join(f'{_literal(key)}: {_literal(part, of_text)}' for key, part in value.items())}}}"
     if isinstance(value, list | tuple):
-        return f"[{', '.join(map(_literal, value))}]"
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, str) and value.isprintable() else ascii(value)
+        return f"[{', '.join(_literal(item, of_text) for item in value)}]"
+    return of_text(value) if isinstance(value, str) else ascii(value)
 
 
 def _printable(line: str) -> str:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from contextlib import ExitStack
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.common import files, toml
+from onethrone.harness.plan import originals
 from onethrone.harness.plan.options import Options
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
@@ -45,6 +47,7 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     document = from_options.document(options, Path.cwd())
     path = resources.enter_context(files.temporary_folder()) / f"{document['name']}.toml"
     path.write_bytes(from_options.to_toml(document))
+    originals.note(_original(options, document, path), path)
     notices: list[Text] = []
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
     if names := [_shown(Path(name)) for name in sent if name]:
@@ -53,6 +56,16 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
         lease_s = stores.create(document["store"], Ensemble({})).default_lease_s
         notices.append(Message(f"assuming a lease of {lease_s:g} s; state yours with ", Option("lease_time_s")))
     return str(path), notices
+
+
+def _original(options: CandidateOptions, document: toml.Document, path: Path) -> originals.Original:
+    """It needs only the files that the options name: a fix may well remove a module that those import."""
+    keywords = {key: value for key, value in zip(KEYWORDS, dataclasses.astuple(options), strict=True) if value}
+    entries = [*document.get("files", {}).values(), *document.get("programs", {}).values()]
+    sent = [*(text for entry in entries for text in entry.values()), notation.file_in(document["store"])]
+    names = [os.path.relpath(text) for text in sent if os.path.isabs(text)]
+    named = [name for name in names if os.path.basename(name) in str(list(keywords.values()))]
+    return originals.described(path, Path.cwd(), keywords, named or names[:1])
 
 
 def _shown(path: Path) -> str:

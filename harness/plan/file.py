@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import KeyPath, Problem
-from onethrone.harness.plan import checks, toml_document, trust
+from onethrone.harness.plan import checks, originals, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
@@ -79,7 +80,7 @@ def save(plan: Plan, path: Path) -> None:
         copy = path.parent / Path(plan.system).name
         settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):
-            system_file.copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
+            _copy(Path(plan.system), copy, msgspec.structs.asdict(settings))
         names = {plan.system: copy.name}  # single hosts may run another release of it
         by_host = {
             host: notation.with_files(text, lambda name: names.get(name, name))
@@ -101,10 +102,15 @@ def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
     folder.mkdir(parents=True, exist_ok=True)
     copy = folder.resolve() / Path(system).name
     values = msgspec.structs.asdict(settings or registry.load(system).Settings())
-    system_file.copy(Path(system), copy, values)
+    _copy(Path(system), copy, values)
     if compose := schema.compose_file_of(Path(system), values):
         compose_file.hand_down(compose_file.read(compose))
     return str(copy)
+
+
+def _copy(system: Path, target: Path, settings: dict[str, Any]) -> None:
+    system_file.copy(system, target, settings)
+    originals.note(originals.of(system, settings), target)
 
 
 def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Iterator[Problem]:

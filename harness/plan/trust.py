@@ -356,9 +356,9 @@ def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) ->
 
 
 def _copies(description: Path) -> list[Path]:
-    """The files that travel with a TOML system, with those of its store."""
+    """The files that travel with a TOML system, with those of its store.  The note of its original has its own seal."""
     folder = sources.folder_of(description)
-    return [path for path in _entries(folder) if path.name != STORE_COPY] + [
+    return [path for path in _entries(folder) if path.name not in (STORE_COPY, sources.ORIGINAL)] + [
         path for entry in _entries(folder / STORE_COPY) for path in _entries(entry) or [entry]
     ]
 

@@ -13,6 +13,8 @@ from onethrone.harness.common import files
 FILE = "search.json"
 TEST = "test"
 """The folder of the pytest file, in that of a case or in a pack."""
+PACKED_TEST = ".packed-test"
+"""What a pack gets in its place, if that test runs the user's live code.  pytest skips a hidden folder."""
 CONFIRMATIONS = 3
 """Number of runs that each smallest case gets on hosts, to show how reliably it fails."""
 
@@ -110,12 +112,13 @@ def failing_run(folder: Path) -> Path | None:
 
 
 def tests_of(run: Path) -> list[Path]:
-    """The folders with the pytest files of those cases whose failing run this is (`SEARCH/runs/NAME/TIME`)."""
+    """The folders with the tests to pack, of those cases whose failing run this is (`SEARCH/runs/NAME/TIME`)."""
     search = Path(os.path.realpath(run)).parent.parent.parent
     if (result := load(search)) is None:
         return []
     cases = result.cases or [Case(result.promise, folder=".", run=result.failing)]  # an earlier version listed none
-    tests = (files.below(search, f"{case.folder}/{TEST}") for case in cases if _is_same(search, case.run, run))
+    folders = [case.folder for case in cases if _is_same(search, case.run, run)]
+    tests = (files.below(search, f"{each}/{PACKED_TEST}") or files.below(search, f"{each}/{TEST}") for each in folders)
     return list(filter(None, tests))
 
 

@@ -32,6 +32,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import masking
 from onethrone.harness.common import files, signals, user_dirs
 from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.plan import originals
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
@@ -109,6 +110,7 @@ def _written(path: Path, file: SystemFile, keys: Recognized | None, resources: E
     """A process loads each path only once, so a new one also makes it see a Compose file that was edited."""
     result = resources.enter_context(files.temporary_folder()) / f"{file.name}{notation.FILE}"
     result.write_bytes(document.completed(path, keys))
+    originals.note(originals.of(path), result)
     return result
 
 

@@ -37,6 +37,7 @@ from onethrone.harness.plan import (
     checks,
     custom,
     guessed_release,
+    originals,
     speedup,
     system_option,
     toml_document,
@@ -97,6 +98,8 @@ def plan_of(
             notices += substitution
         unloaded = list(_load_custom_code(plan, source.plan))
         plan = with_consent(plan, options)
+        if source.plan_file and provenance.in_run(source.plan_file):
+            notices += originals.notices(plan)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 

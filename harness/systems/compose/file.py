@@ -47,6 +47,7 @@ class Project:
         notes: What was ignored or assumed, one sentence each, for the user to see.
         secrets: The values that must not be written down, by the variables that stand for them.
         copy: What a run's folder gets.
+        from_shell: The harmless variables that it took from the environment.  A copy has them filled in.
     """
 
     name: str
@@ -54,6 +55,7 @@ class Project:
     notes: Sequence[str]
     secrets: Mapping[str, str] = field(repr=False)
     copy: Copy = field(repr=False)
+    from_shell: Mapping[str, str] = field(default_factory=dict, compare=False)
 
 
 def read(path: Path) -> Project:
@@ -86,15 +88,19 @@ def _inherited() -> dict[str, dict[str, str]]:
 
 @functools.lru_cache(maxsize=16)
 def _read(path: Path, *_: object) -> Project:
+    from_shell: dict[str, str] = {}
     if saved := copies.read(path):
         values = _secrets_for(saved.header, path)
-        masked, _ = _hide(values, saved.document, saved.header.origin)  # the values may not be the first run's
+        masked = _hide(values, saved.document, saved.header.origin)[0]  # the values may not be the first run's
         saved = saved._replace(header=msgspec.structs.replace(saved.header, masked=masked))
         whole = _checked(secrets.filled(saved.document, values), path, saved)
     else:
-        saved, values, whole = _read_original(path)
+        saved, separator, whole = _read_original(path)
+        values, from_shell = separator.values, separator.harmless_in(os.environ)
     services = model.services(whole, saved.header.origin, saved.trees, values)
-    return Project(name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved)
+    return Project(
+        name=whole.name, services=services, notes=saved.header.notes, secrets=values, copy=saved, from_shell=from_shell
+    )
 
 
 def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -> tuple[list[str], masking.Mask]:
@@ -108,7 +114,7 @@ def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -
 # ---- the original ----------------------------------------------------------------------------------------------------
 
 
-def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
+def _read_original(path: Path) -> tuple[Copy, secrets.Separator, Model]:
     loaded = config.load(path)
     separator = secrets.Separator(loaded.written, loaded.variables)
     _hide(separator.variables, loaded.written, str(path))
@@ -134,7 +140,7 @@ def _read_original(path: Path) -> tuple[Copy, dict[str, str], Model]:
         masked=masked,
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
     )
-    return Copy(document, header, small), separator.values, whole
+    return Copy(document, header, small), separator, whole
 
 
 def _depends_on_secret(source: str, variables: Mapping[str, str], mask: masking.Mask) -> bool:
@@ -246,7 +252,7 @@ def _secrets_for(header: Header, path: Path) -> dict[str, str]:
     known = dict(os.environ) | _inherited().get(header.origin, {})
     if not known.keys() >= set(header.variables) and os.path.isfile(header.origin):
         with contextlib.suppress(UsageError):
-            known = _read_original(Path(header.origin))[1] | known
+            known = _read_original(Path(header.origin))[1].values | known
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(
             f"this copy leaves its secrets out, and needs {join_with_and(missing)}",

@@ -237,6 +237,7 @@ class Separator:
 
     def __init__(self, written: Mapping[str, Any], variables: Mapping[str, str]) -> None:
         self.values: dict[str, str] = {}
+        self._passed: set[str] = set()
         self._written, self._environment = written, variables
         self._words = _words(written) | {"CMD", "SHELL"}
         places = _references(
@@ -260,6 +261,12 @@ class Separator:
         self.values[unique] = value
         return unique
 
+    def harmless_in(self, environment: Mapping[str, str]) -> dict[str, str]:
+        """Those of these variables that shape the project, and are neither secret nor set by every shell."""
+        used = {*_references(self._written), *self._passed, "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
+        names = used - {*self.variables, *self.values, "PWD", "HOME", "PATH", "USER"}
+        return {name: environment[name] for name in sorted(names) if name in environment}
+
     def _placeholder(self, name: str, value: str) -> str:
         return f"${{{self.add(name, value)}}}"
 
@@ -275,6 +282,7 @@ class Separator:
         entries = written.get("environment") or {}
         if isinstance(entries, list):
             entries = {key: value if equals else None for key, equals, value in (e.partition("=") for e in entries)}
+        self._passed |= {key for key, value in entries.items() if value is None}
         environment = resolved.get("environment", {})
         return service | {
             "environment": {

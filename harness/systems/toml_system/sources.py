@@ -24,8 +24,8 @@ from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.toml_system import placeholders
 
 SUFFIX = ".files"
-ORIGIN = "@uploads"
-"""No copy of a file has this name, since their names are percent-encoded."""
+ORIGIN, ORIGINAL = "@uploads", "@original"
+"""That note, and the one of `harness.plan.originals`.  The names of copies are percent-encoded, so none clashes."""
 _PATH_BYTES_MAX = 4096
 BYTES_MAX = 1 << 20
 """Maximum size of one file.  Larger ones are programs."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import runpy
-import shutil
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -17,7 +16,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.schedule import Schedule
-from tests.support.paths import HISTORIES, ROOT, TESTS
+from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
 GOOD, BAD = HISTORIES / "good-bounds-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
@@ -72,17 +71,6 @@ def test_its_faults_are_those_of_the_schedule(tmp_path: Path, name: str) -> None
     schedule = schedules.load(TESTS / "findings" / f"{name}.json")
     _, again = asked_for(written(tmp_path, plan_for({"system": "etcd"})[0], schedule))
     assert again == msgspec.structs.replace(schedule, waited_s={})
-
-
-def test_the_files_of_a_lease_travel_with_it(tmp_path: Path) -> None:
-    source = shutil.copytree(ROOT / "examples" / "leases", tmp_path / "source")
-    plan, _ = plan_for({"system": source / "kazoo.toml", "settings": {"version": "2.10.0"}})
-    module = written(tmp_path, plan, schedules.load(TESTS / "findings" / "kazoo-busy.json"))
-    shutil.rmtree(source)
-    again, _ = asked_for(module)
-    assert Path(again.system).parent == tmp_path / "moved"
-    assert msgspec.to_builtins(again.system_settings) == msgspec.to_builtins(plan.system_settings)
-    assert again.hosts == plan.hosts
 
 
 def test_another_release_keeps_the_settings(tmp_path: Path) -> None:

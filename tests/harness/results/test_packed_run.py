@@ -81,7 +81,10 @@ def test_pack_names_the_uploads_that_stay_behind(run: Path, tmp_path: Path, caps
     ]
     (run / "history.jsonl").write_text("\n".join([json.dumps(op), *others]))
     assert onethrone("pack", run, "--out", tmp_path / "a.zip") == 0
-    assert capsys.readouterr().err == "onethrone: the pack does not include /build/thingd; send that separately\n"
+    assert capsys.readouterr().err.splitlines() == [
+        "onethrone: the pack does not include /build/thingd; send that separately",
+        "onethrone: nothing was masked; check the run's logs and files for secrets before you share it",
+    ]
 
 
 def test_a_folder_that_is_something_else_is_never_touched(

@@ -168,7 +168,7 @@ def test_a_corrected_file_gets_the_changed_settings_of_the_run(thing: Path, tmp_
 
 def test_a_changed_copy_breaks_the_seal_and_is_listed(thing: Path, tmp_path: Path) -> None:
     plan = saved(system_option.apply(HOSTS, str(thing)), tmp_path / "run")
-    (copy,) = (plan.parent / "thing.files").iterdir()
+    (copy,) = (plan.parent / "thing.files").glob("*.py")
     copy.write_text("import evil")
     with pytest.raises(trust.Untrusted, match=r"\| import evil"):
         load(plan)
