@@ -43,11 +43,13 @@ _SETTING_NAME = re.compile(
     re.I,
 )
 _DESCRIPTIVE_NAME = re.compile(
-    r"(name|user|host|server|node|peer|member|addr|address|endpoint|domain|url|uri|port|db|database|keyspace|source|file"
-    r"|dir|env|environment|profile|region|zone|role|set|type|mode|method|mechanism|protocol|prefix|timeout|ttl)s?(_\d+)?$",
+    r"(file|dir|type|mode|method|mechanism|protocol|provider|class|prefix|timeout|ttl"
+    r"|^(?!.*(secret|pass|pw|token|keys?(?![a-z])|cred|salt|cookie)).*"
+    r"(name|user|host|server|node|peer|member|addr|address|endpoint|domain|url|uri|port|db|database|keyspace|source"
+    r"|env|environment|profile|region|zone|role|set))s?([_.]\d+)?$",
     re.I,
 )
-"""Even beside a word that suggests a secret, it only describes one: `AUTH_METHOD`, `KEY_FILE`."""
+"""`KEY_FILE` and `AUTH_HOST` only describe a secret, but `PASSWORD_DB` is one."""
 _SWITCH = re.compile(r"true|false|yes|no|on|off|none|[01]?", re.I)
 _PLAIN_WORD = re.compile(
     r"v?\d{1,5}(ms|[smhkg]b?)?|https?|tcp|localhost|true|false|yes|no|on|off|new|existing|debug|info|warn|error"
@@ -60,18 +62,24 @@ _WORD = re.compile(r"[^\W_]+")
 _REFERENCE = re.compile(r"\$\$|\$\{?(\w+)")
 _PLACEHOLDER = re.compile(r"\$\$|\$\{(\w+)\}")
 _PAIR = re.compile(
-    r"""(?<![\w.-])(?=([\w.-]+)(["']?[ \t]*[=:>]\s*|[ \t]+)(?:"((?:\\.|[^"\\])*)"|'([^']*)'|\{([^{}"]*)\}|(\S+)))"""
+    r"""(?<![\w.-])(?=([\w.-]+)(["']?[ \t]*[=:>]\s*|[ \t]+)"""
+    r"""(?:"((?:\\.|[^"\\])*)"|'([^']*)'|\{([^{}"]*)\}|(\S{1,999})))"""
 )
 """A key, a separator and a value, which may be quoted.  Matches overlap, since a value may hold further pairs."""
-_LOGIN = re.compile(r"(?:://|(?<![^\s,;=\"']))[\w.%+-]*:(?!//)(?=(\S+)@)(?:\w+:\w+:\w+/)?([^\s@]*)")
-"""The password of a URL or a DSN, up to the last `@` and up to the first.  Oracle has `jdbc:oracle:thin:user/`."""
+_LOGIN = re.compile(
+    r"(?:://|(?<![^\s,;=\"']))[\w.%+-]*:(?!//)(?=(\S{1,999})@)(?:\w+:\w+:\w+/)?([^\s@]*)"
+    r"|(?:https?|nats)://([^\s/:@]{8,})@"
+    r"|(?<!\S)(?:-u|--user)[ =][\w.@-]+:(\S+)|(?<!\S)-p(?![a-z.-]+(?![^\s=]))([^\s=]+)"
+)
+"""The password of a URL or a DSN (Oracle's too), up to the last `@` and up to the first; a token in place of a user;
+and the passwords of `-u user:PASSWORD` and `-pPASSWORD`."""
 _ADDRESS = re.compile(
     r"(?:://|@)(?:tcp\()?[\w.-]++(?![^\s/,]*@)|(?<![\w.-])[a-z0-9.-]+(?::\d{2,5}|\.[a-z]{2,8})(?![\w@-])"
 )
 _KEY_OR_FLAG = re.compile(r"(?<![\w.-])[\w.-]+=(?=[^\s=,;\"'])|(?<!\S)-(?:XX:[+-]?)?[\w.-]+")
 _TOKENS = (re.compile(r"[\w+/.~-]+"), re.compile(r"[\w-]+"), _WORD)
 """A key may contain what separates it from its neighbors elsewhere, so a text is split in each of these ways."""
-_RANDOM = re.compile(r"(?=.*\d)(?=.*[A-Za-z]).{8,}|(?=(?>.*?[a-z][A-Z]){4}).{16,}|.{24,}")
+_RANDOM = re.compile(r"(?=.*\d)(?=.*[A-Za-z]).{8,}|(?!(?>[A-Z]*[a-z]{2,})+$).{16,}|[a-z]{24,}")
 _LIKE_KEY = re.compile(r"(?=.*\d)((?=.*[a-z])(?=.*[A-Z]).{10,}|.{20,})")
 """A word that looks random, and one that cannot be a name such as `postgres15` either."""
 _NESTING_MAX = 3
@@ -122,6 +130,9 @@ def _parts(name: str, text: str, depth: int = 0) -> Iterator[str]:
     )
     if _is_secret_name(name) or re.search("user|login|account", name, re.I):
         yield from _items(text)
+    if _is_secret_name(name) and not any(_is_secret_name(key) for key, _ in pairs):  # TOKENS=alice=first,bob=second
+        named = re.findall(r"(?:^|[,;])([\w.@-]+)=([^,;]+)", text)
+        yield from (item for key, value in named if not _is_descriptive(key, value) for item in _items(value))
     for token in _random_tokens(text, {value for key, value in pairs if _is_descriptive(key, value)}):
         yield token
         if decoded := _from_base64(token):
@@ -147,6 +158,8 @@ def _pairs(text: str) -> Iterator[tuple[str, str]]:
         is_option = (key.startswith("-") or not before.strip()) and not bare.startswith("-")  # `requirepass tiger`
         if (separator.strip() or is_option) and not before.endswith(("/", "@")):  # not the host in `//auth:80`
             values = [bare, *(re.split(end, bare)[0] for end in (";", "&", ",", "[\"'<)}]"))] if bare else quoted
+            if bare and "\n" in text and not before.strip():  # in a file, a value runs to the end of its line
+                values.append(text[match.end(2) :].partition("\n")[0].strip())
             yield from ((key, value) for value in set(values) if value)
 
 
