@@ -12,13 +12,14 @@ import click
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, flag
+from onethrone.harness.common import toml
 from onethrone.harness.plan import custom
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.results import packed_run
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies
-from onethrone.harness.systems.toml_system import schema, sources
+from onethrone.harness.systems.toml_system import placeholders, schema, sources
 
 
 @click.command()
@@ -65,7 +66,9 @@ def _code_left_behind(run: Path) -> Iterator[str]:
         plan = plan_file.read(run / "plan.toml")
         yield from map(str, custom.files_of(plan))
         if notation.is_file(plan.system):
-            names = sources.names(schema.document_of(system := Path(plan.system)))
+            system, table = Path(plan.system), toml.read(run / "plan.toml")["system"]
+            settings = table.get(system.name) if isinstance(table, dict) else None  # `read` leaves them out
+            names = sources.names(schema.document_of(system), placeholders.defaults(settings or {}, []))
             yield from (name for name in names if not os.path.isfile(sources.copy_path(system, name)))
         elif ":" in plan.system:
             yield f"the plug-in {plan.system}"
