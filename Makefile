@@ -131,8 +131,8 @@ wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinar
 	ONETHRONE_WHEEL_PYTHON=$(PYTHON) $(PYTEST) tests/test_package.py -k 'not editable'
 
 bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
-	@tools/require strace:strace
-	$(PYTEST) -m benchmark -s tests/benchmarks
+	@tools/require go:golang-go node:nodejs
+	$(PYTEST) -m benchmark -s tests/benchmarks tests/nemesis/injector/test_restarts.py
 
 gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (1 hour)
 	$(BIN)/python -m tests.benchmarks.gray
@@ -256,6 +256,6 @@ test-packages:
 	@tools/require chromium:chromium \
 		javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server \
 		curl:curl ovsdb-tool:openvswitch-common redis-server:redis-server redis-sentinel:redis-sentinel \
-		pypy3:pypy3 sudo:sudo zsh:zsh fish:fish \
+		pypy3:pypy3 strace:strace sudo:sudo zsh:zsh fish:fish \
 		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd \
 		skopeo:skopeo umoci:umoci docker-registry:docker-registry busybox:busybox-static etcdctl:etcd-client

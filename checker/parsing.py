@@ -404,6 +404,16 @@ def _met_nothing(evidence: Any) -> bool:
     return isinstance(evidence, dict) and 0 in (evidence.get("packets"), evidence.get("syncs"), evidence.get("lookups"))
 
 
+def _kept(evidence: dict[str, Any]) -> dict[str, str]:
+    kept = {}
+    for host, own in evidence.items():
+        if isinstance(own, dict) and "unmodeled" in own:
+            kept[f"any file of {host}"] = str(own["unmodeled"])
+        elif isinstance(own, dict) and isinstance(own.get("kept"), dict):
+            kept |= {name: str(why) for name, why in own["kept"].items()}
+    return kept
+
+
 def _looked_up(evidence: dict[str, Any]) -> dict[str, list[str]] | None:
     looked_up: dict[str, list[str]] = {}
     for host, own in evidence.items():
@@ -431,6 +441,7 @@ def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     fault.met_nothing = fault.step == "stop" and fault.has_evidence and all(map(_met_nothing, evidence.values()))
     fault.effects = fault.evidence = None
     fault.asks = None
+    fault.kept = _kept(evidence) or None
     if fault.step == "stop":
         fault.looked_up = _looked_up(evidence)
         return

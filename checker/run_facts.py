@@ -26,6 +26,8 @@ class RunFacts:
         """How many of those met no packet or sync, and so tested nothing."""
         self.of_clients = 0
         """How many of the others only cut clients off."""
+        self.kept: dict[str, str] = {}
+        """The files in which a power cut may have left unsynced data, each with the reason."""
         self.end: End | None = None
         self.gaps: dict[str, Reason] = {}
         """After the last op, a reason for each host whose events may be incomplete."""
@@ -75,6 +77,7 @@ class RunFacts:
                 self.faults[op.f] += 1
             elif op.type == "ok" and value.has_evidence:
                 self.verified[op.f] += 1
+                self.kept |= value.kept or {}
                 self.idle += value.met_nothing
                 self.of_clients += bool(value.cuts_clients) and not value.met_nothing
                 if value.effects_after:

@@ -622,6 +622,8 @@ class FaultOp(msgspec.Struct, gc=False):
     """Whether the op had evidence.  Parsing drops `effects` and `evidence` themselves."""
     met_nothing: bool = msgspec.field(default=False, name="*idle")
     """Whether every host has counted 0 packets, syncs or lookups at the fault's stop."""
+    kept: dict[str, str] | None = msgspec.field(default=None, name="*kept")
+    """The files in which a power cut may have left unsynced data, each with the reason."""
     asks: dict[str, list[str]] | None = msgspec.field(default=None, name="*asks")
     """Its effect `names`: by host, the hosts whose names are wrong for it."""
     looked_up: dict[str, list[str]] | None = msgspec.field(default=None, name="*met")

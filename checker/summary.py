@@ -168,7 +168,7 @@ def summarize(
     longest = LongestTimes.of(results.values()).sentence
     remarks = [promise.remark(summary) for promise, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
-    parts.append(_describe_own(results))
+    parts += [_describe_own(results), _describe_kept(facts.kept)]
     parts += [describe_untested(results.values()), untestable.sentence]
     if unclaimed:
         broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
@@ -206,6 +206,14 @@ def describe_untested(results: Collection[Result]) -> str:
     """Returns a sentence on the promises that the run happened not to exercise; or nothing."""
     untested = ", ".join(result.name for result in results if result.status == "not tested")
     return untested and f"Not tested: {untested}."
+
+
+def _describe_kept(kept: Mapping[str, str]) -> str:
+    if not kept:
+        return ""
+    name, why = next(iter(kept.items()))
+    more = f", or in {len(kept) - 1} more" if len(kept) > 1 else ""
+    return f"A power cut may have kept unsynced data, so its loss was not tested in {name} ({why}){more}."
 
 
 def _with_known_limits(head: Summary, valid: Valid, results: Collection[Result], words: Vocabulary) -> Summary:

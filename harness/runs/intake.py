@@ -76,6 +76,8 @@ _EVENT_ERRORS = {
     **dict.fromkeys(("flap-failed", "skew-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
+    "filter-failed": "our seccomp filter may have made its server exit with EINTR: {error}. "
+    "Use --kinds to leave out disk-slow, disk-failing and power-cut",
     "container-failed": "its container cannot be started: {error}",
     "repair-failed": "its server's good data cannot be put back: {error}",
     "tail-failed": "its {stream} cannot be read: {error}",

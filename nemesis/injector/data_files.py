@@ -63,6 +63,10 @@ class DataDirectory:
         """Everything in it that is data."""
         return {name: status for name, status in _walk(self.path) if name not in self._installed}
 
+    def has_installed(self, name: str) -> bool:
+        """Whether this is a file that the run installed, or a folder with one."""
+        return any((path + "/").startswith(name + "/") for path in self._installed)
+
     def copy_to(self, copy: str) -> Generator[float, None, bool]:
         """Make a copy.  Returns whether it shows one instant: a running server may never stop writing."""
         shutil.rmtree(copy, ignore_errors=True)
@@ -82,7 +86,7 @@ class DataDirectory:
     def empty(self) -> Listing:
         """Delete the data, and read back that it is gone.  Returns the files that were there."""
         listing = self.listing()
-        needed = {name for name in listing if any(path.startswith(name + "/") for path in self._installed)}
+        needed = set(filter(self.has_installed, listing))
         _delete(self.path, {name: status for name, status in listing.items() if name not in needed})
         left = set(self.listing()) - needed
         if left:
@@ -225,10 +229,11 @@ def _copy(source: str, target: str, listing: Listing) -> Steps:
                 os.symlink(os.readlink(old), new)
             else:
                 budget -= yield from _copy_file(old, new, budget)
-            _set_attributes(new, status)
+            set_attributes(new, status)
 
 
-def _set_attributes(path: str, status: os.stat_result) -> None:
+def set_attributes(path: str, status: os.stat_result) -> None:
+    """Give a new entry the owner, the mode and the times of its original."""
     created = os.lstat(path)
     if (created.st_uid, created.st_gid) != (status.st_uid, status.st_gid):
         os.lchown(path, status.st_uid, status.st_gid)

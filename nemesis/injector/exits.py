@@ -43,6 +43,11 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     return {name: value for name, value in fields.items() if value}
 
 
+def last_lines(definition: dict[str, Any], offset: int) -> list[str]:
+    """The end of the output of the process that began to write at byte `offset`."""
+    return _tail(definition["stdout"], offset)[-MATCHED_LINES:]
+
+
 def _tail(path: str, offset: int) -> list[str]:
     try:
         with open(path, "rb") as output:

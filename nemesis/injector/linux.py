@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import time
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from onethrone.nemesis.injector.deadlines import DEADLINES
@@ -86,7 +87,7 @@ def alive(proc: Identity) -> bool:
 
 
 def thread_states(pid: int) -> dict[int, str]:
-    """The state letter of each thread: T is stopped."""
+    """The state letter of each thread: T is stopped, and t is stopped while it is traced."""
     try:
         threads = [int(name) for name in os.listdir("/proc/%d/task" % pid)]
     except OSError:
@@ -97,6 +98,11 @@ def thread_states(pid: int) -> dict[int, str]:
         if fields is not None:
             states[thread] = fields[0]
     return states
+
+
+def states_of(pids: Iterable[int]) -> list[str]:
+    """The state letters among the threads of these processes, with T for both kinds of stop."""
+    return sorted({state.upper() for pid in pids for state in thread_states(pid).values()})
 
 
 def send(proc: Identity, number: int) -> None:

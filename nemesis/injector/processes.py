@@ -22,6 +22,7 @@ The rules:
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
 8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.syncs`).  If it dies, the server is killed,
     since it could never sync again.  Only one with `restart_s` is started again, with a new supervisor.
+    An exit that our filter may have caused is not the server's own.
 9.  With `container`, a stop signals only its process 1 (`nemesis.injector.container`).  A container that we fail to
     start is no exit of the server's own.
 """
@@ -57,6 +58,8 @@ RESTART_MAX_S = 15.0
 DESIGNED_RESTART_S = 1.0
 """Seconds between an exit by design and the next start."""
 SURVIVED = "process %d is still there after SIGKILL (in an uninterruptible wait?)"
+TRACER_S = 0.1
+"""Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
 PARENTS_S = 0.1
 """Maximum seconds to wait for resumed parents to sleep.  One that saw its child stop may stop itself, as `su` does."""
 
@@ -189,10 +192,11 @@ class ServerProcess:
             return {"pid": None, "down": True}
         while not self.paused:
             self.family.signal(signal.SIGCONT, helpers=True)  # the pause may have caught one as it was started
+            traced = yield from _still_traced(self.pids())
             members, waited_s = self.family.members(), time.monotonic() - started
-            stopped = [process.pid for process in members if "T" in linux.thread_states(process.pid).values()]
+            stopped = traced or [own.pid for own in members if "T" in linux.thread_states(own.pid).values()]
             parents = {process.parent for process in members}
-            busy = any(process.state == "R" and process.pid in parents for process in members)
+            busy = any(process.state in "Rt" and process.pid in parents for process in members)
             if not stopped and (waited_s > PARENTS_S or not busy):
                 return {"pid": proc.pid, "states": self._states()}
             if stopped and waited_s > DEADLINES.scaled(5):
@@ -278,6 +282,8 @@ class ServerProcess:
         if failure := self._container.pop_failure():
             self._notify("container-failed", server=self.name, error=failure)
             requested = requested or "kill"
+        if not requested and self._filter_is_to_blame():
+            requested = "kill"
         self.proc, self._requested_stop = None, ""
         linux.remove_shared_memory(proc.pid)
         self._last_code = code
@@ -299,6 +305,14 @@ class ServerProcess:
         comes_back = always_restarts or time.monotonic() < self.restarts_until
         if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
+
+    def _filter_is_to_blame(self) -> bool:
+        """Rule 8.  A candidate's exit accuses nobody."""
+        if self.syncs is None or self.definition.get("restart_s") is not None:
+            return False
+        if why := self.syncs.blame(exits.last_lines(self.definition, self._output_offset)):
+            self._notify("filter-failed", server=self.name, error=why)
+        return bool(why)
 
     def _policy_restarts(self, code: int) -> bool:
         policy, _, count = self.definition.get("restart", "no").partition(":")
@@ -381,7 +395,7 @@ class ServerProcess:
         return {"daemons": daemons} if daemons else {}
 
     def _states(self) -> list[str]:
-        return sorted({state for pid in self.pids() for state in linux.thread_states(pid).values()})
+        return linux.states_of(self.pids())
 
     def _halt(self, number: int) -> bool:
         """Send SIGSTOP or SIGKILL to every process.  Returns whether there was any."""
@@ -448,6 +462,19 @@ class ServerProcess:
         self.starts += 1
         if self.health is not None:
             self.health.on_start()
+
+
+def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
+    """The threads that their tracer does not let go on.  Each signal stops a traced thread briefly, SIGCONT too."""
+
+    def stopped() -> set[int]:
+        return {thread for pid in pids for thread, state in linux.thread_states(pid).items() if state == "t"}
+
+    threads, until = stopped(), time.monotonic() + TRACER_S
+    while threads and time.monotonic() < until:
+        yield 0.001
+        threads &= stopped()
+    return sorted(threads)
 
 
 def _library_start(proc: linux.Identity) -> Generator[float, None, int | None]:

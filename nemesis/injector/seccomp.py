@@ -8,8 +8,8 @@ program, since the kernel does it.  The rules are the kernel's:
 2.  Only one filter of a process can have a listener.  A second one is refused with EBUSY.
 3.  Without CAP_SYS_ADMIN, a process must set no_new_privs first.  It can still drop privileges, but setuid programs
     such as `sudo` gain none.  So `wrapper` sets it only where the kernel insists.
-4.  Since Linux 5.19, only a fatal signal interrupts a call that was received, as in a wait for a real disk.  Before
-    that, a signal restarts the call, and the same thread sends it again.
+4.  A signal interrupts a call that we have not received yet.  Before Linux 5.19, it also interrupts one that we hold.
+    `nemesis.injector.restarts` makes the same thread send the call again.
 
 Example: `wrapper("door", {"fsync": None}) + ["etcd"]` runs etcd, after it has sent the listener to the socket "door".
 """
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import functools
 import os
 import struct
 import sys
@@ -43,6 +44,11 @@ _NUMBERS = {
     "renameat2": (316, 276),
     "link": (86, -1),
     "linkat": (265, 37),
+    "creat": (85, -1),
+    "truncate": (76, 45),
+    "ftruncate": (77, 46),
+    "fallocate": (285, 47),
+    "rt_sigaction": (13, 134),
     "io_setup": (206, 0),
     "io_uring_setup": (425, 425),
     "seccomp": (317, 277),
@@ -112,6 +118,18 @@ def _number(name: str) -> int:
     return _NUMBERS[name][MACHINES.index(os.uname().machine)]
 
 
+@functools.lru_cache(maxsize=512)
+def name_of(number: int) -> str:
+    """The name of a system call; empty for one that we never trap."""
+    return next((name for name in _NUMBERS if _number(name) == number), "")
+
+
+def is_trapped(call: Call, calls: Mapping[str, Condition]) -> bool:
+    """Whether the filter that `wrapper` makes of `calls` traps this one."""
+    when = calls.get(call.name)
+    return bool(call.args[when[0]] & when[1]) if when else call.name in calls
+
+
 def wrapper(door: str, calls: Mapping[str, Condition]) -> list[str]:
     """A command that traps these calls, and then executes its remaining arguments.
 
@@ -132,7 +150,6 @@ class Listener:
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
-        self._names = {_number(name): name for name in _NUMBERS}
         with contextlib.suppress(OSError):  # since Linux 6.6; it saves waking another CPU twice for each call
             fcntl.ioctl(descriptor, _SET_FLAGS, _SAME_CPU)
 
@@ -143,7 +160,7 @@ class Listener:
         except FileNotFoundError:
             return None
         call_id, pid, _, number, _, _, *args = _NOTIFICATION.unpack(notification)
-        return Call(self.descriptor, call_id, pid, self._names[number], tuple(args))
+        return Call(self.descriptor, call_id, pid, name_of(number), tuple(args))
 
 
 def answer(call: Call, error: int = 0) -> None:
@@ -159,6 +176,15 @@ def still_waits(call: Call) -> bool:
     except FileNotFoundError:
         return False
     return True
+
+
+def read(call: Call, address: int, length: int) -> bytes:
+    """Up to `length` bytes of the caller's memory.  Raises OSError."""
+    descriptor = os.open("/proc/%d/mem" % call.pid, os.O_RDONLY)
+    try:
+        return os.pread(descriptor, length, address & (1 << 56) - 1)  # arm64 allows a tag in the top byte
+    finally:
+        os.close(descriptor)
 
 
 def signal_thread(pid: int, thread: int, number: int) -> None:

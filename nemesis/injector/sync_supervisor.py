@@ -16,6 +16,7 @@ The rules:
 3.  Without the injector, all faults end.  The supervisor goes on until the last process with a filter is gone.
 4.  A copy of each listener waits in the socket `spares`.  If the supervisor dies, syncs therefore wait instead of
     failing, until the injector has killed the server.
+5.  No signal makes a trapped call fail (`nemesis.injector.restarts`).
 
 A request and its answer are one JSON object each, with the same `id`:
 
@@ -25,6 +26,8 @@ A request and its answer are one JSON object each, with the same `id`:
     {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, note what is synced
     {"do": "sync-data"}                                 {}                      all of it counts as synced
     {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
+
+Unasked, the supervisor sends {"doubt": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
 """
 
 from __future__ import annotations
@@ -42,15 +45,17 @@ import sys
 import time
 from typing import Any, Callable, NamedTuple
 
-from onethrone.nemesis.injector import durable_calls, linux, seccomp
+from onethrone.nemesis.injector import durable_calls, linux, restarts, seccomp
 from onethrone.nemesis.injector.container import Layers, is_inside
 from onethrone.nemesis.injector.data_files import DataDirectory
 from onethrone.nemesis.injector.seccomp import Call
-from onethrone.nemesis.injector.unsynced import UnsyncedWrites
+from onethrone.nemesis.injector.unsynced import TICK_S, UnsyncedWrites
 
 SYNCS = ("fsync", "fdatasync", "msync", "sync", "syncfs", "sync_file_range")
 MESSAGE_BYTES = 1 << 17
 """Maximum length of a request or an answer."""
+TRAPS: dict[str, seccomp.Condition] = {**dict.fromkeys(SYNCS), **restarts.TRAPS}
+"""What is trapped for every server with a supervisor."""
 _MS_SYNC, _RANGE_WAITS = 4, 1 | 4
 
 
@@ -104,8 +109,9 @@ class Supervisor:
     """Serves the listeners of one server."""
 
     def __init__(self, control: socket.socket, door: socket.socket, spares: socket.socket) -> None:
-        self.observers: list[Callable[[Call], None]] = []
-        """Each is called with every trapped call just before the kernel executes it.  The caller still waits."""
+        self._traps = dict(TRAPS)
+        self._tracer = restarts.Tracer(self._traps, self._report_doubt)
+        self._writes: UnsyncedWrites | None = None
         self.requests: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
             "begin": self._begin,
             "end": lambda request: self._end(request["fault"]),
@@ -119,15 +125,21 @@ class Supervisor:
         """By thread."""
         self._listeners: dict[int, seccomp.Listener] = {}
         self._poll = select.poll()
-        for sock in (control, door):
-            self._poll.register(sock, select.POLLIN)
+        for descriptor in (control.fileno(), door.fileno(), self._tracer.descriptor):
+            self._poll.register(descriptor, select.POLLIN)
 
     def serve(self) -> None:
         """Returns when the injector and all processes with a filter are gone."""
+        tick_at = time.monotonic() + TICK_S
         while self._injector is not None or self._listeners:
-            for descriptor, events in self._poll.poll(self._release_due()):
+            if self._writes is not None and time.monotonic() >= tick_at:
+                self._writes.tick()
+                tick_at = time.monotonic() + TICK_S
+            for descriptor, events in self._poll.poll(1000 * self._release_due()):
                 if descriptor in self._listeners:
                     self._on_listener(descriptor, events)
+                elif descriptor == self._tracer.descriptor:
+                    self._tracer.serve()
                 elif descriptor == self._door.fileno():
                     self._on_wrapper()
                 else:
@@ -161,14 +173,12 @@ class Supervisor:
             for fault in delays:
                 fault.syncs += 1
 
-    def _release_due(self) -> float | None:
-        """Answer the syncs that have waited long enough.  Returns the milliseconds until the next one has."""
-        if not self._held:
-            return None
+    def _release_due(self) -> float:
+        """Answer the syncs that have waited long enough.  Returns the seconds until we should look again."""
         for held in [held for held in self._held.values() if held.due <= time.monotonic()]:
             self._forget(held, in_full=True)
             self._answer(held.call)
-        return min((max(0.0, held.due - time.monotonic()) * 1000 for held in self._held.values()), default=None)
+        return min([TICK_S, *(max(0.0, held.due - time.monotonic()) for held in self._held.values())])
 
     def _forget(self, held: Held, in_full: bool) -> None:
         del self._held[held.call.pid]
@@ -176,8 +186,10 @@ class Supervisor:
             fault.note_wait(time.monotonic() - held.since, in_full)
 
     def _answer(self, call: Call) -> None:
-        for observe in self.observers:
-            observe(call)
+        if call.name in restarts.TRAPS:
+            self._tracer.observe(call)
+        elif self._writes is not None:
+            durable_calls.observe(self._writes, call)
         seccomp.answer(call)
 
     # ---- the wrapper and the injector ----
@@ -193,11 +205,20 @@ class Supervisor:
             return
         if not descriptors:
             sys.exit("the server's syncs cannot be trapped: %s" % text.decode())
+        if not restarts.IS_POSSIBLE:
+            self._report_doubt("calls can be restarted only on x86-64", lasts=True)
+        if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
+            self._writes.commit()
         self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])
         self._poll.register(descriptors[0], select.POLLIN)
         with contextlib.suppress(OSError):  # the injector or the wrapper was killed
             socket.send_fds(self._spares, [b"."], descriptors)
             self._door.sendto(b".", address)
+
+    def _report_doubt(self, why: str, lasts: bool) -> None:
+        message = {"doubt": why, "lasts": lasts, "at": time.monotonic()}
+        with contextlib.suppress(OSError):  # the injector is gone, or has enough of them to read
+            self._control.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
 
     def _is_ours(self, pid: int) -> bool:
         if is_inside(pid):
@@ -220,8 +241,8 @@ class Supervisor:
 
     def _follow(self, request: dict[str, Any]) -> dict[str, Any]:
         layers = Layers(*request["data"]["layers"]) if "layers" in (request["data"] or ()) else None
-        writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]), layers)
-        self.observers.append(lambda call: durable_calls.observe(writes, call))
+        self._writes = writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]), layers)
+        self._traps.update(durable_calls.TRAPS)
         self.requests.update({"sync-data": lambda _: writes.settle(), "lose": lambda _: writes.lose()})
         return writes.settle()
 

@@ -14,6 +14,7 @@ import glob
 import itertools
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -25,10 +26,13 @@ from typing import Any
 from onethrone.nemesis.injector import durable_calls, linux, seccomp
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.sync_supervisor import MESSAGE_BYTES, SYNCS
+from onethrone.nemesis.injector.sync_supervisor import MESSAGE_BYTES, TRAPS
 
 ANSWER_S = 10.0
 """Maximum seconds for the supervisor to answer a request."""
+DOUBT_S = 1.0
+"""Maximum seconds from an EINTR that we caused to an exit that we take the blame for."""
+_EINTR = re.compile(r"EINTR|interrupted|(errno|os error)\W{0,3}4\b", re.IGNORECASE)
 
 _SUPERVISOR = """# onethrone: supervisor of syncs
 import os, sys
@@ -50,6 +54,8 @@ class Syncs:
         self._door = "onethrone-syncs-" + os.urandom(8).hex()
         self._ids = itertools.count()
         self._answers: dict[int, dict[str, Any]] = {}
+        self._doubts: dict[bool, dict[str, Any]] = {}
+        """The supervisor's latest doubt that lasts, and its latest other one."""
         self._control, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._spares, spares = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with control, spares, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
@@ -77,7 +83,7 @@ class Syncs:
             while self._spares.recv(1):
                 pass
         argv, at = definition["argv"], definition["syncs"]["wrap_at"]
-        traps = {**dict.fromkeys(SYNCS), **(durable_calls.TRAPS if self.has_snapshots else {})}
+        traps = {**TRAPS, **(durable_calls.TRAPS if self.has_snapshots else {})}
         return [*argv[:at], *seccomp.wrapper(self._door, traps), *argv[at:]]
 
     def exit_code(self) -> int | None:
@@ -90,16 +96,36 @@ class Syncs:
         try:
             self._control.send(json.dumps({"id": request_id, "do": do, **fields}).encode())
             while request_id not in self._answers:
-                try:
-                    answer = json.loads(self._control.recv(MESSAGE_BYTES))
-                    self._answers[answer.pop("id")] = answer
-                except BlockingIOError:
+                if not self._receive():
                     if time.monotonic() > until:
-                        raise Refused("the supervisor of the server's syncs does not answer") from None
+                        raise Refused("the supervisor of the server's syncs does not answer")
                     yield 0.001
         except (OSError, ValueError):
             raise Refused("the supervisor of the server's syncs is gone") from None
         return self._answers.pop(request_id)
+
+    def _receive(self) -> bool:
+        """Returns whether a message was waiting.  Raises OSError and ValueError if the supervisor is gone."""
+        try:
+            message = json.loads(self._control.recv(MESSAGE_BYTES))
+        except BlockingIOError:
+            return False
+        if "doubt" in message:
+            self._doubts[message["lasts"]] = message
+        else:
+            self._answers[message.pop("id")] = message
+        return True
+
+    def blame(self, last_lines: list[str]) -> str:
+        """Why our filter may have caused the exit that the server has just made; empty if nothing suggests that."""
+        with contextlib.suppress(OSError, ValueError):
+            while self._receive():
+                pass
+        doubts, self._doubts = self._doubts, {}
+        for lasts, doubt in doubts.items():
+            if any(map(_EINTR.search, last_lines)) if lasts else time.monotonic() - doubt["at"] < DOUBT_S:
+                return str(doubt["doubt"])
+        return ""
 
     def close(self) -> None:
         """End the supervisor, once the server's processes are gone."""

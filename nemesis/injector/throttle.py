@@ -57,10 +57,10 @@ class Throttle:
         self.server.throttled.add(self._fault_id)
         while not self._is_over:
             _send(signal.SIGSTOP, self._processes)
-            states = {state for process in self._processes for state in linux.thread_states(process.pid).values()}
-            if states.isdisjoint("RS"):
+            states = linux.states_of(process.pid for process in self._processes)
+            if set(states).isdisjoint("RS"):
                 self._later(began + self._stop_s - time.monotonic(), self._run)
-                return {"pids": [process.pid for process in self._processes], "states": sorted(states)}
+                return {"pids": [process.pid for process in self._processes], "states": states}
             if time.monotonic() > began + DEADLINES.scaled(5):
                 raise Refused("the server is not stopped after SIGSTOP")
             yield 0.001

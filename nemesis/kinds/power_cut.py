@@ -39,9 +39,9 @@ class PowerCut(OnServers):
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         if "unmodeled" in evidence:
             return f"only killed, since we cannot tell what it had synced: {evidence['unmodeled']}"
-        if not evidence["lost_bytes"]:
-            return "nothing lost"
-        lost = f"{count(evidence['lost_bytes'], 'byte')} lost"
-        if evidence["lost_files"] == 1:
-            return f"{lost} in {evidence['files'][0]}"
-        return f"{lost} in {count(evidence['lost_files'], 'file')}"
+        loss = "nothing lost"
+        if evidence["lost_bytes"]:
+            place = evidence["files"][0] if evidence["lost_files"] == 1 else count(evidence["lost_files"], "file")
+            loss = f"{count(evidence['lost_bytes'], 'byte')} lost in {place}"
+        kept = dict(evidence.get("kept", {}))
+        return ", ".join([loss, *(f"{name} may have kept unsynced data ({why})" for name, why in kept.items())])

@@ -58,7 +58,7 @@ def on_host(lab: Lab, host: str, command: str) -> str:
 
 
 def stopped_processes(lab: Lab, host: str) -> list[str]:
-    return [line for line in on_host(lab, host, "ps -eo stat=,args=").splitlines() if line.startswith("T")]
+    return [line for line in on_host(lab, host, "ps -eo stat=,args=").splitlines() if line.startswith(("T", "t"))]
 
 
 def onethrone_processes(lab: Lab, host: str) -> list[str]:

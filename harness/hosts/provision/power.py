@@ -70,12 +70,13 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
     stopped = json.loads(stopped_file.read_text()) if stopped_file.exists() else []
     if verb == "freeze" and not stopped:
         until = time.monotonic() + STOP_DEADLINE_S
-        while running := [pid for pid in _processes(init_pid) if _state(pid) not in "TZX"]:
+        while running := [pid for pid in _processes(init_pid) if _runs(pid)]:
             if time.monotonic() > until:
                 raise OSError(f"process {running[0]} does not stop")
             stopped = sorted({*stopped, *running})
             stopped_file.write_text(json.dumps(stopped))
-            _signal(running, signal.SIGSTOP)
+            # A traced process stops only while its tracer runs (`nemesis.injector.restarts`).
+            _signal(list(filter(_is_traced, running)) or running, signal.SIGSTOP)
             time.sleep(0.005)
     elif verb == "thaw":
         _signal(stopped, signal.SIGCONT)
@@ -95,6 +96,21 @@ def _processes(init_pid: int) -> list[int]:
             if entry.isdigit() and os.readlink(f"/proc/{entry}/ns/pid") == namespace:
                 pids.append(int(entry))
     return pids
+
+
+def _runs(pid: int) -> bool:
+    """A tracer also stops single threads, so the first thread of a traced process does not speak for the others."""
+    if (state := _state(pid)) != "t":
+        return state not in "TZX"
+    with contextlib.suppress(OSError):
+        return any(_state(int(thread)) in "RS" for thread in os.listdir(f"/proc/{pid}/task"))
+    return False
+
+
+def _is_traced(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return b"TracerPid:\t0\n" not in Path(f"/proc/{pid}/status").read_bytes()
+    return False
 
 
 def _state(pid: int) -> str:

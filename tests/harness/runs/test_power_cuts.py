@@ -14,6 +14,7 @@ from onethrone.harness.plan.schema import system_of
 from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis.faults import KINDS, describe_changes
+from tests.checker.story import good
 from tests.support.lab_runs import latest_run, onethrone
 from tests.support.paths import ROOT
 from tests.support.toml_systems import load_system
@@ -71,17 +72,38 @@ def test_the_loss_is_put_into_words() -> None:
         "n2": {"lost_bytes": 1, "lost_files": 1, "files": ["a"]},
         "n3": {"lost_bytes": 0, "lost_files": 0, "files": []},
         "n4": {"unmodeled": "it uses io_uring"},
+        "n5": {"lost_bytes": 0, "kept": {"db": "it is large"}},
     }
     assert describe_changes("power-cut", evidence).split("; ") == [
         "n1: 1,200 bytes lost in 2 files",
         "n2: 1 byte lost in a",
         "n3: nothing lost",
         "n4: only killed, since we cannot tell what it had synced: it uses io_uring",
+        "n5: nothing lost, db may have kept unsynced data (it is large)",
     ]
     describe = KINDS["power-cut"].describe
     assert describe(True, ["n1"], {"evidence": evidence}) == "n1 dies in a power cut that takes 1,201 unsynced bytes"
     for other in ({"n1": {"status": "off"}}, {"n1": 3}, None):
         assert describe(True, ["n1"], {"evidence": other}) == "n1 dies in a power cut"
+
+
+@pytest.mark.parametrize(
+    ("evidence", "place"),
+    [
+        ({"kept": {"db": "it is large", "log": "so is this"}}, "db (it is large), or in 1 more"),
+        ({"unmodeled": "it uses io_uring"}, "any file of n1 (it uses io_uring)"),
+        ({"lost_bytes": 0}, ""),
+    ],
+)
+def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], place: str, tmp_path: Path) -> None:
+    story = good()
+    for step, at in (("start", 5.5), ("stop", 6.0)):
+        value = {"fault": "cut", "step": step, "hosts": ["n1"], "effects": [{"down": ["n1"]}] * (step == "start")}
+        story.add("nemesis", "invoke", "power-cut", value, at=at)
+        story.add("nemesis", "ok", "power-cut", value | {"evidence": {"n1": evidence}}, at=at + 0.01)
+    verdict = story.check(tmp_path)
+    assert verdict.valid is True
+    assert verdict.summary.partition("its loss was not tested in ")[2].partition(".")[0] == place
 
 
 @pytest.mark.lab

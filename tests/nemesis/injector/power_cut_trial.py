@@ -38,7 +38,7 @@ class Trial:
     """A server whose data is in `folder`/data, and whose output is in `output`."""
 
     def __init__(self, folder: Path, output: Path) -> None:
-        self.data, self._output = folder / "data", output
+        self.data, self.output = folder / "data", output
         self.data.mkdir(parents=True)
         definition = {
             "argv": ["true"],
@@ -48,26 +48,34 @@ class Trial:
             "syncs": {"wrap_at": 0, "snapshots": True},
             "data": {"path": "data", "installed": ["data/server.log"]},
         }
-        self._server = ServerProcess(str(folder / "injector"), check_definition(definition), lambda *_, **__: None)
+        self.events: dict[str, dict[str, Any]] = {}
+        """The latest of each name."""
+        self.server = ServerProcess(str(folder / "injector"), check_definition(definition), self._on_event)
+
+    def _on_event(self, name: str, **fields: Any) -> None:
+        self.events[name] = fields
+
+    def start(self, *argv: str) -> None:
+        finish(self.server.kill("kill"))
+        self.output.write_text("")
+        self.server.definition["argv"] = list(argv)
+        finish(self.server.start())
 
     def run(self, *arguments: str) -> None:
         """Start Python with these arguments, and wait until it prints "done"."""
-        finish(self._server.kill("kill"))
-        self._output.write_text("")
-        self._server.definition["argv"] = [sys.executable, "-S", *arguments]
-        finish(self._server.start())
-        assert wait_for(self._output.read_text, "it has written").startswith("done"), self._output.read_text()
+        self.start(sys.executable, "-S", *arguments)
+        assert wait_for(self.output.read_text, "it has written").startswith("done"), self.output.read_text()
 
-    def ask(self, do: str) -> dict[str, Any]:
-        assert self._server.syncs is not None
-        return finish(self._server.syncs.ask(do))
+    def ask(self, do: str, **fields: Any) -> dict[str, Any]:
+        assert self.server.syncs is not None
+        return finish(self.server.syncs.ask(do, **fields))
 
     def cut(self) -> dict[str, Any]:
-        finish(self._server.kill("kill"))
+        finish(self.server.kill("kill"))
         return self.ask("lose")
 
     def close(self) -> None:
-        finish(self._server.end("kill"))
+        finish(self.server.end("kill"))
 
 
 @contextlib.contextmanager

@@ -19,7 +19,7 @@ from pathlib import Path
 
 SYNCED, LATER = b"synced " * 1000, b"later " * 2000
 LARGE = SYNCED * 50
-ALLOCATED_BYTES = 64 << 20
+ALLOCATED_BYTES, MAPPED_BYTES = 64 << 20, 4 << 20
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 Files = dict[str, bytes]
@@ -87,6 +87,64 @@ def msync() -> None:
     mapped.write(SYNCED)
     mapped.flush()
     mapped.write(LATER)
+
+
+@leaves(log=LARGE)
+def overwrite_a_large_file() -> None:
+    log = write("log", LARGE)
+    os.fsync(log)
+    for offset in (10, len(LARGE) // 2, len(LARGE) - 50):
+        os.pwrite(log, LATER[:100], offset)
+
+
+@leaves(log=SYNCED.ljust(MAPPED_BYTES, b"\0"))
+def map_a_file_of_zeros() -> None:
+    mapped = mmap.mmap(write("log", bytes(MAPPED_BYTES)), 0)
+    mapped.write(SYNCED)
+    mapped.flush()
+    mapped.write(LATER)
+
+
+@leaves(log=(bytes(8192) + SYNCED).ljust(MAPPED_BYTES, b"\0"))
+def msync_of_a_part() -> None:
+    log = write("log", bytes(MAPPED_BYTES))
+    os.fsync(log)
+    mapped = mmap.mmap(log, 0, offset=4096)
+    mapped[4096 : 4096 + len(SYNCED)], mapped[-len(LATER) :] = SYNCED, LATER
+    mapped.flush(4096, 4097)  # whole pages are written
+
+
+@leaves(log=bytes(MAPPED_BYTES))
+def allocate_and_sync_only_the_folder() -> None:
+    log = write("log", b"")
+    os.posix_fallocate(log, 0, MAPPED_BYTES)
+    sync_folder()
+    os.write(log, LATER)
+
+
+@leaves(log=SYNCED)
+def truncate_and_rewrite() -> None:
+    os.fsync(write("log", SYNCED))
+    os.close(write("log", LATER[:100], os.O_TRUNC))
+
+
+@leaves(log=SYNCED, new=LATER, old=LARGE)
+def replace_and_delete_without_a_sync_of_the_folder() -> None:
+    for name, content in (("log", SYNCED), ("old", LARGE), ("new", LATER)):
+        os.fsync(write(name, content))
+    os.rename("new", "log")
+    os.unlink("old")
+    write("marker", b"")
+
+
+@leaves(log=SYNCED, vote=b"1", other=b"")
+def replace_before_a_synchronous_write() -> None:
+    vote, _ = write("vote", b"", os.O_SYNC), write("other", LATER)
+    for name, content in (("log", b"old"), ("new", SYNCED)):
+        os.fsync(write(name, content))
+    time.sleep(0.05)
+    os.rename("new", "log")
+    os.write(vote, b"1")
 
 
 @leaves(log=SYNCED, other=LARGE)

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
-from onethrone.nemesis.injector.unsynced import FILES_MAX, WRITEBACK_S
+from onethrone.nemesis.injector import unsynced
+from onethrone.nemesis.injector.data_files import DataDirectory
+from onethrone.nemesis.injector.unsynced import FILES_MAX, TOO_COSTLY, WRITEBACK_S, UnsyncedWrites
 from tests.nemesis.injector import syncing_program
 from tests.nemesis.injector.power_cut_trial import Trial
 from tests.nemesis.injector.syncing_program import LARGE, LATER, WAYS, files_in
@@ -55,7 +59,7 @@ def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_cut_is_durable(trial
     run(trial, "os.fsync(write('log', b'a'))", "write('log', b'bb')", "write('vote', b'1', os.O_SYNC)")
     run(trial, "write('log', b'ccc')")
     assert files_in(trial.data)["log"] == b"abbccc"
-    assert trial.cut() == {"lost_bytes": 5, "lost_files": 1, "files": ["log"]}
+    assert trial.cut() == {"lost_bytes": 5, "lost_files": 1, "files": ["log"], "kept": {"vote": ANY}}
     run(trial, "write('vote', b'2')")
     assert trial.cut() == {"lost_bytes": 1, "lost_files": 1, "files": ["vote"]}
     assert files_in(trial.data) == {"log": b"a", "vote": b"1"}
@@ -69,10 +73,10 @@ def test_a_cut_spares_what_the_run_counts_as_synced_and_what_is_not_its_own(tria
     run(
         trial,
         "write('early', b' and late'), write('server.log', b'a line'), write('old', b'old')",
-        f"os.utime('old', (0, {time.time() - WRITEBACK_S - 1})), os.rename('../moved', 'moved')",
-        "write('../outside', b'outside'), os.link('../outside', 'hard'), os.symlink('../outside', 'soft')",
+        f"os.utime('old', (0, {time.time() - WRITEBACK_S - 1})), write('../outside', b'outside')",
+        "os.link('../outside', 'hard'), os.symlink('../outside', 'soft'), os.rename('../moved', 'moved')",
     )
-    assert trial.cut() == {"lost_bytes": 9, "lost_files": 1, "files": ["early"]}
+    assert trial.cut() == {"lost_bytes": 9, "lost_files": 1, "files": ["early"], "kept": {"hard": ANY, "moved": ANY}}
     assert (tmp_path / "outside").read_text() == "outside"
 
 
@@ -81,7 +85,7 @@ def test_a_file_that_was_truncated_or_rewritten_is_not_mixed_with_its_past(trial
     run(
         trial,
         f"os.fsync(write('large', b'a' * {size})), write('large', b'b' * {2 * size}, os.O_TRUNC)",
-        "os.fsync(write('small', b'aaaa')), os.truncate('small', 2)",
+        "os.fsync(write('small', b'aaaa')), os.truncate('small', 2), os.fsync(os.open('.', 0))",
     )
     assert trial.cut()["lost_bytes"] == 0
     assert files_in(trial.data) == {"large": b"b" * 2 * size, "small": b"aa"}
@@ -94,7 +98,84 @@ def test_synced_data_behind_a_hole_outlives_an_unsynced_write_that_fills_the_hol
         "os.pwrite(db, b'c', 1 << 16), os.fsync(db), os.write(db, b'b' * 0xFFFF)",
     )
     trial.cut()
-    assert files_in(trial.data)["db"].replace(b"\0", b"") in (b"ac", b"a" + b"b" * 0xFFFF + b"c")
+    assert files_in(trial.data)["db"].replace(b"\0", b"") == b"ac"
+
+
+def test_a_folder_is_renamed_back_with_its_links_and_modes(trial: Trial) -> None:
+    run(
+        trial,
+        "os.mkdir('a', 0o750), os.symlink('log', 'a/link'), os.fsync(write('a/log', b'1')), os.chmod('a/log', 0o640)",
+        "os.rename('a', 'b'), write('b/log', b'2'), write('a', b'3')",
+    )
+    trial.cut()
+    assert (os.listdir(trial.data), (trial.data / "a/link").read_text()) == (["a"], "1")
+    assert [(trial.data / name).stat().st_mode & 0o777 for name in ("a", "a/log")] == [0o750, 0o640]
+
+
+@pytest.mark.parametrize(
+    ("magic", "then", "left"),
+    [
+        ("dec0efbe", "write('db', b'1')", b""),
+        ("dec0efbe", "os.fsync(write('db', b'1')), os.pwrite(meta, b'2', 21)", b"12"),
+        ("00000000", "os.pwrite(meta, b'2', 20)", b"2"),
+    ],
+)
+def test_only_lmdbs_synchronous_descriptor_is_idle_until_a_sync(
+    trial: Trial, magic: str, then: str, left: bytes
+) -> None:
+    (trial.data / "db").write_bytes(bytes(16) + bytes.fromhex(magic))
+    run(trial, "meta = os.open('db', os.O_WRONLY | os.O_DSYNC)", then)
+    assert ("kept" in trial.cut(), files_in(trial.data)["db"][20:]) == (bool(left), left)
+
+
+@pytest.fixture
+def writes(tmp_path: Path) -> UnsyncedWrites:
+    """The model alone, for the folder `tmp_path`."""
+    return UnsyncedWrites(lambda: DataDirectory(str(tmp_path.parent), {"path": tmp_path.name}))
+
+
+@pytest.mark.parametrize(
+    ("elapsed", "left"), [((), b"old"), (("COMMIT_S",), b"new"), (("COMMIT_S", "WRITEBACK_S"), b"newer")]
+)
+def test_what_the_kernel_has_written_by_itself_stays(
+    writes: UnsyncedWrites, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, elapsed: tuple[str, ...], left: bytes
+) -> None:
+    for name in elapsed:
+        monkeypatch.setattr(unsynced, name, 0)
+    log, new = tmp_path / "log", tmp_path / "new"
+    log.write_text("old")
+    writes.sync(str(log))
+    new.write_text("new")
+    writes.rename(str(new), str(log))
+    new.rename(log).write_text("newer")
+    writes.tick()
+    writes.lose()
+    assert log.read_bytes() == left
+
+
+@pytest.mark.parametrize("limits", [{}, {"FILE_BYTES_MAX": 1 << 16}, {"BURST_S": 0, "CPU_SHARE": 1e-9}], ids=str)
+def test_random_writes_are_lost_exactly_or_else_the_evidence_says_so(
+    writes: UnsyncedWrites, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits: dict[str, float]
+) -> None:
+    for name, value in limits.items():
+        monkeypatch.setattr(unsynced, name, value)
+    inexact = 0
+    for rng in map(random.Random, range(20)):
+        path, synced = tmp_path / "db", b""
+        with path.open("wb") as file:
+            for step in range(10):
+                os.pwrite(file.fileno(), rng.randbytes(rng.randrange(9000)), rng.randrange(500_000))
+                if not step or rng.random() < 0.4:
+                    writes.sync(str(path))
+                    synced = path.read_bytes()
+        written, evidence, left = path.read_bytes(), writes.lose(), path.read_bytes()
+        assert len(left) == len(synced)
+        for page in (slice(start, min(start + 4096, len(left))) for start in range(0, len(left), 4096)):
+            assert left[page] in (synced[page], written[page])
+        assert left == synced or evidence["kept"] == {"db": TOO_COSTLY}
+        inexact += left != synced
+        path.unlink()
+    assert bool(inexact) == bool(limits)
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,11 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from onethrone.harness.hosts.provision.power import control_processes
 from onethrone.nemesis.injector import capabilities, seccomp
 from onethrone.nemesis.injector.sync_supervisor import SYNCS
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, assert_host_is_clean, ensemble, wait_for
@@ -152,6 +154,18 @@ def test_a_hang_outlasts_a_pause_and_ends_with_its_fault(one: Ensemble, server: 
     error, took_s = server.results("fsync")["fsync"]
     assert (error, evidence["syncs"], "mean_ms" in evidence) == (0, 1, False)
     assert 0 < evidence["longest_ms"] <= 1000 * took_s + 0.1
+
+
+@pytest.mark.lab
+def test_a_frozen_host_stops_every_thread_of_a_traced_server(one: Ensemble, server: Server, tmp_path: Path) -> None:
+    init = one.lab.pids["n1"]
+    try:
+        control_processes(init, tmp_path / "stopped", "freeze")
+        threads = Path(f"/proc/{init}/root/proc/{server.pid}/task").glob("*/stat")
+        assert [thread.read_text().split()[2] for thread in threads] == ["t", "t"]
+    finally:
+        control_processes(init, tmp_path / "stopped", "thaw")
+    assert server.call("fsync")["fsync"][0] == 0
 
 
 @pytest.mark.lab
