@@ -189,6 +189,7 @@ def _system_to_check(name: str | None, options: Options) -> str:
     if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
         raise click.UsageError("Name a file or a system, or give --store and --candidate.", click.get_current_context())
     if name and os.path.isfile(name) and not notation.is_file(name):
+        registry.refuse_kubernetes(name)
         raise UsageError(
             f"{name}: the name of a system file has to end in {notation.FILE}, and that of a Compose file in .yaml"
         )

@@ -20,6 +20,7 @@ OPTION = Option("system")
 
 def apply(plan: Plan, text: str, where: Text = OPTION) -> Plan:
     """The plan with the one ensemble that the option names.  Raises UsageError."""
+    registry.refuse_kubernetes(text)
     with _in_option(text, where):
         ensemble = notation.parse_ensemble(text)
     return with_ensemble(plan, ensemble, where)

@@ -92,6 +92,7 @@ def absolute_reference(reference: str, folder: Path) -> str:
 def _absolute(text: str, folder: Path) -> str:
     if text.endswith(notation.FILES) and os.path.isfile(folder / text):
         return registry.absolute(text, folder)
+    registry.refuse_kubernetes(text, folder)
     return notation.with_files(text, lambda name: registry.absolute(name, folder))
 
 

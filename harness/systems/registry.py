@@ -18,6 +18,7 @@ import importlib.metadata
 import importlib.util
 import inspect
 import os
+import re
 import sys
 from collections.abc import Callable
 from functools import cache
@@ -27,7 +28,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
-from onethrone.harness.systems import conformance
+from onethrone.harness.systems import conformance, kubernetes_files
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
@@ -98,14 +99,24 @@ def is_compose(name: str) -> bool:
 def compose_file_in(name: str) -> str:
     """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name.
 
-    Raises UsageError if the name can only be a path, and the folder has no such file.
+    Raises UsageError if the name can only be a path, and the folder has no such file; or if it is for Kubernetes.
     """
-    if not os.path.isdir(name) or name in names():
+    if not name or name in names():
         return name
     path = next(filter(os.path.isfile, (os.path.join(name, file) for file in COMPOSE_NAMES)), "")
-    if not path and (name.startswith((".", "/")) or name.endswith("/")):
+    if not path:
+        refuse_kubernetes(name)
+    if not path and os.path.isdir(name) and (name.startswith((".", "/")) or name.endswith("/")):
         raise UsageError(f"this folder has none of {', '.join(COMPOSE_NAMES)}", where=name, remedy="Name the file.")
     return path or name
+
+
+def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
+    """Raises UsageError if one of the systems in this text is the path of a manifest or a chart, from `folder`."""
+    for part in text.split(","):
+        name = re.sub(r"^[\w.-]+=", "", part.strip())
+        if name and name not in names():
+            kubernetes_files.refuse(folder / name)
 
 
 def _has_key(name: str, key: str) -> bool:
@@ -278,6 +289,7 @@ def log_format(name: str) -> LogFormat:
         return toml_format.load(_catalog().get(name) or Path(name), run_as=name if in_catalog(name) else "")
     if ":" in name and issubclass(plug_in := load(name), SupportsImport):
         return plug_in.log_format()
+    refuse_kubernetes(name)
     raise UsageError(
         f"the logs of {name!r} cannot be imported",
         remedy=f"Name one of {', '.join(sorted(formats))}, a TOML file, or a plug-in that has log_format().",

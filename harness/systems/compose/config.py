@@ -20,7 +20,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.masking import Mask
-from onethrone.harness.systems import notation, tools
+from onethrone.harness.systems import kubernetes_files, notation, tools
 from onethrone.harness.systems.compose import secrets
 
 DEADLINE_S = 60
@@ -49,6 +49,7 @@ class Config(NamedTuple):
 
 def load(path: Path) -> Config:
     """Read the file with this absolute path as `docker compose up` would in its folder.  Raises UsageError."""
+    kubernetes_files.refuse(path)
     try:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:

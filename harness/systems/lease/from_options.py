@@ -28,7 +28,7 @@ import tomli_w
 
 from onethrone.harness import Option, UsageError
 from onethrone.harness.common.toml import Document
-from onethrone.harness.systems import notation, programs
+from onethrone.harness.systems import notation, programs, registry
 from onethrone.harness.systems.images import reference
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.lease import file, stores
@@ -118,6 +118,8 @@ def _reads_lease_time(start: str, scripts: Iterable[Path]) -> bool:
 
 def checked_store(options: CandidateOptions, folder: Path) -> str:
     """The store, with the absolute path if it is a file.  Raises UsageError."""
+    if options.store not in stores.names():
+        registry.refuse_kubernetes(options.store, folder)
     store = notation.with_files(options.store, lambda name: os.path.normpath(folder / name))
     if problem := file.store_problem(store):
         raise UsageError(problem, where=Option("store"))

@@ -1,0 +1,79 @@
+"""Recognizes Kubernetes manifests and Helm charts, which Onethrone cannot run, in order to say what it can.
+
+A chart's templates are not valid YAML, so files are searched for keys instead of being parsed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import os
+import re
+import zlib
+from itertools import islice
+from pathlib import Path
+
+from onethrone.harness import UsageError
+
+HEAD_BYTES = 1 << 20
+"""Maximum number of bytes that are read of a file, after decompression."""
+FOLDERS_MAX, FILES_MAX = 50, 200
+"""Maximum number of folders that are searched, and of files that are read in them."""
+
+_CHART, _KUSTOMIZATION = "a Helm chart", "a Kubernetes kustomization"
+_BY_NAME = {
+    "Chart.yaml": _CHART,
+    **dict.fromkeys(("kustomization.yaml", "kustomization.yml", "Kustomization"), _KUSTOMIZATION),
+}
+_MANIFESTS = (".yaml", ".yml", ".json")
+_REMEDY = (
+    "If the pods elect a leader among themselves, write a Compose file with one service for each pod, with the same "
+    "image, command and variables (docs/compose.md).\n"
+    "  If they compete for a Lease, run `onethrone run --store kubernetes --candidate PROGRAM` "
+    "(docs/lease-tutorial.md).\n"
+    "  To examine a past outage, give the output of `kubectl logs` to `onethrone import` (docs/incidents.md)."
+)
+
+
+def refuse(path: str | Path) -> None:
+    """Raises UsageError if this file or folder is meant for Kubernetes.  It need not exist."""
+    if what := _describe_folder(Path(path)) if os.path.isdir(path) else _describe_file(Path(path)):
+        raise UsageError(f"this is {what}, which Onethrone cannot run", where=str(path), remedy=_REMEDY)
+
+
+def _describe_folder(folder: Path) -> str:
+    paths = []
+    for parent, folders, names in islice(os.walk(folder), FOLDERS_MAX):
+        folders[:] = sorted(name for name in folders if not name.startswith("."))
+        paths += [Path(parent, name) for name in names if name in _BY_NAME or name.endswith((*_MANIFESTS, ".tgz"))]
+    paths.sort(key=lambda path: (path.name not in _BY_NAME, len(path.parts), path))
+    for path in paths[:FILES_MAX]:
+        if what := _describe_file(path):
+            return f"a folder with {what} ({path.relative_to(folder)})"
+    return ""
+
+
+def _describe_file(path: Path) -> str:
+    if not os.path.isfile(path):
+        return ""
+    if path.name in _BY_NAME:
+        return _BY_NAME[path.name]
+    if path.name.endswith((".tgz", ".tar.gz")):
+        return "a packaged Helm chart" if "/Chart.yaml\0" in _head(path) else ""
+    text = _head(path) if path.suffix in _MANIFESTS else ""
+    is_in_chart = any(os.path.isfile(folder / "Chart.yaml") for folder in path.absolute().parents[:2])
+    is_compose = re.search(r'(?m)^(services|include) *:|"services" *: *\{', text)
+    if not text or (is_compose and not (is_in_chart and path.stem == "values")):  # its `configs` may hold a manifest
+        return ""
+    if all(re.search(rf"""(?m)(^|[{{,])[ -]{{0,8}}["']?{key}["']? *:""", text) for key in ("apiVersion", "kind")):
+        return "a template of a Helm chart" if is_in_chart else "a Kubernetes manifest"
+    has_values = "values" in path.stem or re.search(r"(?m)^replicaCount *:", text)
+    return "part of a Helm chart" if (is_in_chart or has_values) and "compose" not in path.stem else ""
+
+
+def _head(path: Path) -> str:
+    """Empty if the file cannot be read.  The caller's own error then applies."""
+    opener = gzip.open if path.suffix.endswith("gz") else open
+    with contextlib.suppress(OSError, EOFError, zlib.error), opener(path, "rb") as file:
+        return file.read(HEAD_BYTES).decode("utf-8-sig", errors="replace")
+    return ""
