@@ -122,7 +122,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
         for top in mounted:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
-    what = [version.number(), file.members, file.system, file.init, file.join, project.services, stats]
+    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
@@ -163,7 +163,8 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
         _watch(lab, logs, file, project)
         failed = [name for name in logs if lab.has_failed(name)]
-        tier = document.checked_tier(file, path, logs, failed, project.services.values())
+        completed = [name for name in logs if lab.is_gone(name) and name not in failed]
+        tier = document.checked_tier(file, path, logs, failed, project.services.values(), completed)
         names = [log.name for log in (*tier.voters, *tier.observers)]
         servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
         keys = document.recognized(tier, logs, servers)

@@ -27,6 +27,7 @@ from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFil
 from onethrone.nemesis.formatting import join_names
 
 TEMPLATE = Path(__file__).with_name("template.toml")
+_SEVERAL = "# There may be several clusters, and a run tests only one. Uncomment the one that you mean."
 
 
 class Recognized(msgspec.Struct, frozen=True):
@@ -43,7 +44,7 @@ class Recognized(msgspec.Struct, frozen=True):
 
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None:
-    """The tier that the file asks for, or else the best one.  None if the logs show none."""
+    """The tier that the file asks for, or else the largest one.  None if the logs show none."""
     if file.members:
         return recognition.tier_of([logs[name] for name in file.members], logs.values())
     return next(iter(recognition.tiers(logs)), None)
@@ -63,8 +64,12 @@ def checked_tier(
     logs: Mapping[str, ServiceLog],
     exited: Sequence[str],
     services: Collection[Service] = (),
+    completed: Collection[str] = (),
 ) -> Tier:
-    """The tier to test, after a first boot in which these services have exited.  Raises UsageError."""
+    """The tier to test, after a first boot in which some services `exited` with an error, and some `completed`.
+
+    Raises UsageError.
+    """
     tier, is_bare = chosen_tier(file, logs), notation.is_compose_file(path)
     describe = (
         f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file"
@@ -84,6 +89,14 @@ def checked_tier(
             remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
             + " But first see why a service exited." * bool(failures),
         )
+    if not (tier.format.standing_leader or tier.leaders or file.init):
+        raise UsageError(
+            f"{tier} elects a leader only for a failover, and no fault would hit the servers that it watches, "
+            "so Onethrone cannot test that failover",
+            where=_shown(path),
+            remedy=f"{describe} list the `members`, and give `init` a command that forces a failover. "
+            "With --kinds, a run then tests only their election.",
+        )
     if missing := missing_members(file, tier, logs, services):
         problem = f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role"
         samples = [f"{name} logs: {_sample(logs[name])}" for name in missing if name not in exited]
@@ -98,13 +111,22 @@ def checked_tier(
             where=_shown(path),
             remedy=f"{describe} list the `members` of one cluster.",
         )
-    if not (tier.format.standing_leader or tier.leaders or file.init):
+    servers = [one for one in services if one.name not in completed or logs[one.name].format]
+    others = {} if file.members else recognition.other_clusters(tier, logs, [] if file.system else servers)
+    if others:
+        choices = [_describe_choice(*cluster) for cluster in {str(tier): tier.members, **others}.items()]
         raise UsageError(
-            f"{tier} elects a leader only for a failover, and a run begins with a leader",
+            "\n".join(["the file seems to have several clusters, and a run tests only one", *choices, *failures]),
             where=_shown(path),
-            remedy=f"{describe} give `init` a command that forces a failover.",
+            remedy=f"{describe} set `members` to the one that you mean. No fault will hit the other services.",
         )
     return tier
+
+
+def _describe_choice(description: str, members: list[str]) -> str:
+    if len(members) < guess.MEMBERS_MIN:
+        return f"{description}: too few to test, since a run needs {guess.MEMBERS_MIN} members"
+    return f"{description}: members = {json.dumps(members)}"
 
 
 def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str, RunningServer | str]) -> Recognized:
@@ -173,10 +195,12 @@ def to_fill_in(compose: Path, path: Path) -> tuple[bytes, int]:
     file = schema.read(compose)
     project = project_of(file, compose)
     members = members_of(file, project)
+    others = guess.replicas(project.services.values(), members)
+    choices = "".join(f"\n# members = {json.dumps(names)}" for names in (members, *others))
     values = {
         "THIS_FILE": shlex.quote(path.name),
         "THE_COMPOSE_FILE": json.dumps(os.path.relpath(compose.absolute(), path.absolute().parent)),
-        "THE_MEMBERS": json.dumps(members),
+        "THE_MEMBERS": _SEVERAL + choices if others else f"members = {json.dumps(members)}",
         "THE_OTHERS": ", ".join(guess.in_order(project.services.keys() - members)) or "none",
         "THE_HOSTS": f"lab:{len(members)}",
     }

@@ -56,6 +56,17 @@ def peers(services: Collection[Service], known: Collection[str]) -> list[str]:
     return in_order({one.name for one in services if is_peer(one)} - {*known} - jobs(services))
 
 
+def replicas(services: Collection[Service], members: Collection[str]) -> list[list[str]]:
+    """The sets of other services that look like copies of one server, and so may be a cluster too.
+
+    Their names differ only in a number or a final letter, or they run the same program of the same image.
+    """
+    others = [one for one in services if one.name not in {*members, *jobs(services)}]
+    by_name = _grouped(others, lambda one: re.sub(r"[-_][a-z]$", "", _stem(one)))
+    by_program = _grouped((group[0] for group in by_name if len(group) == 1), _program)
+    return sorted(in_order(one.name for one in group) for group in (*by_name, *by_program) if len(group) > 1)
+
+
 def jobs(services: Iterable[Service]) -> set[str]:
     """The services for whose end another one waits."""
     conditions = (condition for one in services for condition in one.depends_on.items())
@@ -82,6 +93,12 @@ def _candidates(services: Collection[Service]) -> Iterator[list[list[Service]]]:
 
 def _repository(one: Service) -> str:
     return re.sub(r"(:[^/]*)?(@.*)?$", "", one.container.image)
+
+
+def _program(one: Service) -> str:
+    words = " ".join([*(one.container.entrypoint or ()), *(one.container.command or ())]).split()
+    program = next((word for word in words if not re.fullmatch(r"(.*/)?(ba)?sh|exec|-.*", word)), "")
+    return f"{_repository(one)} {program}"
 
 
 def _stem(one: Service) -> str:

@@ -7,8 +7,9 @@ are a *tier*.  The names of services and images play no part.
 The rules:
 
 1.  Observers, agents and clients are no voters, even if they have the same image.
-2.  Of several tiers, the one with the most that can be judged wins: bounds, then epochs, then size.
-3.  Two leaders in one tier may be two clusters whose logs give no id.  Only the user knows, so we ask.
+2.  Of several clusters, only the user knows which one matters, so we ask.  A cluster that is slow, broken or of an
+    unknown system logs no role, so services that merely look like one count too.
+3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from onethrone.harness.systems.compose import guess, known
+from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import LogFormat, MessageReader, Record, ServerNames
 from onethrone.harness.systems.reports import HostTime, Role, StateReport
@@ -135,13 +137,25 @@ class Tier:
 
 
 def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
-    """The tiers in these logs, first the one to test (rule 2)."""
+    """The tiers in these logs, the largest first."""
     by_format: defaultdict[str, list[ServiceLog]] = defaultdict(list)
     for log in (logs[name] for name in guess.in_order(logs)):
         if log.format and log.role:
             by_format[log.format.name].append(log)
     tiers = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
-    return sorted((tier for tier in tiers if tier.voters), key=_worth, reverse=True)
+    return sorted((tier for tier in tiers if tier.voters), key=lambda tier: len(tier.voters), reverse=True)
+
+
+def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> dict[str, list[str]]:
+    """Rule 2: the services of what may be further clusters, each by its description."""
+    others = [other for other in tiers(logs) if other.members != tier.members]
+    clusters = {str(other): other.members for other in others if len(other.voters) > 1}
+    voters = [name for other in others for name in other.members]
+    own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too
+    for names in guess.replicas(services, own):
+        if not any({*names} & {*members} for members in clusters.values()):
+            clusters[f"{join_names(names)}, which look like copies of one server"] = names
+    return clusters
 
 
 def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog] = ()) -> Tier | None:
@@ -162,8 +176,3 @@ def _tier(logs: Sequence[ServiceLog]) -> Tier:
     assert logs[0].format is not None
     observers = [log for log in logs if log.role == "OBSERVING"]
     return Tier(logs[0].format, [log for log in logs if log not in observers], observers)
-
-
-def _worth(tier: Tier) -> tuple[bool, bool, bool, int]:
-    size = len(tier.voters)
-    return size >= guess.MEMBERS_MIN, tier.format.name in known.INSPECTORS, tier.format.has_epochs, size

@@ -108,9 +108,36 @@ def test_another_user_of_the_raft_library_is_not_taken_for_etcd() -> None:
     assert recognition.tiers(logs_of(roach=etcd("a", "a", banner=False))) == []
 
 
-def test_of_two_tiers_the_one_with_bounds_is_tested_and_the_other_is_named() -> None:
+@pytest.mark.parametrize(
+    ("others", "choice"),
+    [
+        ({name: patroni(name) for name in ("p1", "p2", "p3")}, 'Patroni on p1, p2 and p3: members = ["p1", "p2", '),
+        ({name: patroni(name) for name in ("p1", "spare")}, "Patroni on p1 and spare: too few"),
+        ({"p1": patroni("p1"), "p2": "Traceback"}, "p1 and p2, which look like"),
+        (dict.fromkeys(("pg-a", "pg-b", "pg-c"), "Traceback"), 'members = ["pg-a", "pg-b", "pg-c"]'),
+        ({f"x{own}": etcd(own, "d", "c2") for own in "def"}, 'members = ["xd", "xe", "xf"]'),
+    ],
+)
+def test_of_two_clusters_the_user_chooses_even_if_one_never_comes_up(others: dict[str, str], choice: str) -> None:
+    logs = logs_of(**STORE, **others)
+    with pytest.raises(UsageError, match="several clusters") as error:
+        document.checked_tier(FILE, Path("compose.yaml"), logs, [], [service(name, name) for name in logs])
+    assert choice in str(error.value)
+    assert 'members = ["ea", "eb", "ec"]' in str(error.value)
+
+
+def test_brokers_finished_jobs_and_single_services_are_no_second_cluster() -> None:
+    kafka = {f"k{sid}": kraft(sid, controller=sid < 4) for sid in range(1, 6)}
+    logs = logs_of(**kafka, seed1="done", seed2="done", ui="", proxy="")
+    services = [service(name, command=f"sh -c {name}") for name in logs]
+    assert len(document.checked_tier(FILE, Path("compose.yaml"), logs, [], services, ["seed1", "seed2"]).members) == 3
+    assert guess.replicas([service(name, command="patroni") for name in ("east", "west")], []) == [["east", "west"]]
+
+
+def test_of_two_tiers_the_chosen_one_is_tested_and_the_other_is_named() -> None:
     logs = logs_of(**{f"p{n}": patroni(f"p{n}") for n in range(1, 5)}, **STORE)
-    keys = document.recognized(document.checked_tier(FILE, Path("compose.yaml"), logs, []), logs, {"ea": "it is gone"})
+    file = SystemFile(compose="compose.yaml", members=tuple(STORE))
+    keys = document.recognized(document.checked_tier(file, Path("compose.yaml"), logs, []), logs, {"ea": "it is gone"})
     assert (keys.system, keys.members) == ("etcd", ["ea", "eb", "ec"])
     assert 'members = ["p1", "p2", "p3", "p4"]' in keys.assumed.notes[0]
     assert "ea could not be inspected" in keys.assumed.no_bounds

@@ -176,7 +176,10 @@ def test_an_observer_and_a_second_cluster_are_no_members(served: Registry) -> No
     write({name: {"image": image, "environment": extra | {"ZOO_MY_ID": n + 7}} for n, name in enumerate(names)})
     document = json.loads(Path("compose.yaml").read_text())
     write(document["services"] | nats(served))
-    result = run(LOSE_LEADERS)
+    refused = run(LOSE_LEADERS)
+    assert (refused.returncode, 'members = ["ash", "birch", "cedar"]' in refused.stderr) == (254, True), refused.stderr
+    Path("trees.toml").write_text('compose = "compose.yaml"\nmembers = ["ash", "birch", "cedar"]')
+    result = run(LOSE_LEADERS, "trees.toml")
     assert_valid_unless_starved(result, RESULTS)
     assert members() == ["ash", "birch", "cedar"]
     assert "alder only observes" in result.stderr
