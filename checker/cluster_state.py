@@ -525,15 +525,20 @@ class ClusterState(ServerStates):
         return False
 
     def has_leader(self) -> bool:
-        """Whether a server leads a quorum of followers that no fault has surely paused or cut from it.
+        """Whether there are any `leaders`."""
+        return bool(self.leaders())
+
+    def leaders(self) -> list[str]:
+        """Returns the servers that lead a quorum of followers that no fault has surely paused or cut from them.
 
         If `convergence` is not judged, the system may not report followers, so every running voter counts as one.
         """
+        leaders = []
         for leader, followers in self.followers.items():
             runs = not self.fault_state.offline & self.effects.down[leader]
             if runs and self.may_have_quorum(leader, followers if self._reports_followers else -1):
-                return True
-        return False
+                leaders.append(leader)
+        return leaders
 
     def describe_doubt(self) -> str:
         """Explains why there is no healthy majority, although the verified faults would leave one."""

@@ -9,6 +9,7 @@ A history that tested nothing is never valid.  It is unknown when
 *   it has no `end`, so the run was cut off; the promises are still judged up to the cut;
 *   the run ended early (`end` with `complete: false`);
 *   no promise is judged;
+*   it had the default faults, and judged no failover (`checker.failovers`);
 *   a system that `must_recover` has no bound, and had no leader throughout full recovery;
 *   its faults are not known, because it was made from logs;
 *   a change of members is undecided at its end, contradicted, or added a learner in vain (`checker.member_record`);

@@ -14,6 +14,7 @@ import msgspec
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.fault_effects import Effects
 from onethrone.checker.imported import Imported
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.vocabulary import RAFT, ZAB, Vocabulary
 
@@ -205,6 +206,8 @@ class RunOp(msgspec.Struct, dict=True):
     """None in a history from before `gray-failures`.  Its faults have no sizes, and that promise convicts nobody."""
     why: Any = None
     """Promise -> why it is not judged, or how its bound is calculated; for messages."""
+    default_faults: bool = False
+    """Whether the user chose neither a schedule nor kinds of fault.  The run must then judge a failover."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
     latency: dict[str, float] = {}
@@ -253,6 +256,12 @@ class RunOp(msgspec.Struct, dict=True):
     def election(self) -> ElectionKind:
         """How the run's leader is chosen."""
         return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
+
+    @property
+    def subject(self) -> str:
+        """What the verdict is about: the members' services or systems if the run names them, or else its system."""
+        names = dict.fromkeys(server.system for server in self.ensemble.values() if server.system)
+        return join_with_and(list(names)) or self.system or "the cluster"
 
     @property
     def words(self) -> Vocabulary:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog, name_outages
+from onethrone.checker import catalog, failovers, name_outages
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.damage import damage_of, fault_damage_of, worst_first
 from onethrone.checker.election_kinds import THROUGH_LEASE
@@ -19,7 +19,7 @@ from onethrone.checker.promises.interface import Promise
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
 from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound, RunOp
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 HEADLINE_WORDS_MAX = 16
@@ -141,7 +141,7 @@ def summarize(
     untestable: Untestable,
     reasons: Sequence[Reason],
     facts: RunFacts,
-    words: Vocabulary = ZAB,
+    run: RunOp,
     limits: Sequence[Violation] = (),
 ) -> Summary:
     """Puts the verdict into sentences.
@@ -152,9 +152,10 @@ def summarize(
         untestable: The faults and the promises that the run could not test.
         reasons: Why the verdict is unknown; not empty if it is.
         facts: The run's faults.
-        words: The system's own words.
+        run: The value of the first op.
         limits: The overlaps that no lease could have prevented.
     """
+    words = run.words
     summaries = _summaries(valid, results, words, limits)
     unclaimed, outages = _broken_unclaimed(results), known_limits(results.values())
     if valid is False:
@@ -162,26 +163,20 @@ def summarize(
     elif valid == "unknown":
         head = _one_part(_describe_unknown(reasons, results, words))
     else:
-        held = _describe_held(summaries)
-        opening = "The claimed promises held" if unclaimed else "Otherwise" if outages else "Valid"
-        head = _summarize_valid(opening, held, facts)
+        head = _summarize_valid(run, results, _describe_held(summaries), facts)
+    if valid is not True and run.faults_known:
+        head = head._replace(text=f"{head.text} Under test: {run.subject}.")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [promise.remark(summary) for promise, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts += [_describe_own(results), _describe_kept(facts.kept)]
     parts += [describe_untested(results.values()), untestable.sentence]
     if unclaimed:
-        broken = f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
-        first = f"{unclaimed[0].violations[0].message}."
-        if valid is True:
-            parts.insert(0, head.text)
-            head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
-        else:
-            parts.append(f"Also, {broken}: {first}")
+        parts.append(f"Also, {_describe_unclaimed(unclaimed)}: {unclaimed[0].violations[0].message}.")
     if names := name_outages.listed(results.values()):
         head = _with_name_outages(head, valid, names)
-    if outages:
-        head = _with_known_limits(head, valid, results.values(), words)
+    if outages and valid is not True:
+        head = append_sentences(head, f"Also, {describe_known_limits(results.values(), words)}.")
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
     return append_sentences(head, *parts)._replace(details=details)
 
@@ -214,15 +209,6 @@ def _describe_kept(kept: Mapping[str, str]) -> str:
     name, why = next(iter(kept.items()))
     more = f", or in {len(kept) - 1} more" if len(kept) > 1 else ""
     return f"A power cut may have kept unsynced data, so its loss was not tested in {name} ({why}){more}."
-
-
-def _with_known_limits(head: Summary, valid: Valid, results: Collection[Result], words: Vocabulary) -> Summary:
-    """A known limit stands in the first line.  If nothing is worse, it is the headline."""
-    limit, worst = describe_known_limits(results, words), known_limits(results)[0]
-    if valid is not True:
-        return append_sentences(head, f"Also, {limit}.")
-    headline, what = f"Valid, but for {limit}", f"At {seconds(worst.time)} s: {worst.message}."
-    return Summary(f"{headline}. {what} {head.text}", headline, f"{what} {head.text}")
 
 
 def _with_name_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
@@ -261,13 +247,23 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
-def _summarize_valid(label: str, held: Sequence[str], facts: RunFacts) -> Summary:
-    faults = plural(sum(facts.verified.values()), "verified fault")
-    under = f"under {faults} of {plural(len(facts.verified), 'kind')}."
-    text = f"{label}: {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}, {under}"
-    if len(held) < 2:
-        return _one_part(text)
-    return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
+def _summarize_valid(run: RunOp, results: Mapping[str, Result], held: Sequence[str], facts: RunFacts) -> Summary:
+    """The headline has the subject, its failovers, and whatever qualifies the verdict."""
+    unclaimed, count = _broken_unclaimed(results), failovers.count(run, results)
+    tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
+    outcome = f"{run.subject} broke no {'claimed ' * bool(unclaimed)}promise{tested}"
+    outcome += f"; {_describe_unclaimed(unclaimed)}" if unclaimed else ""
+    faults = f"{plural(sum(facts.verified.values()), 'verified fault')} of {plural(len(facts.verified), 'kind')}"
+    headline = f"Valid: {outcome}"
+    details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}."
+    if outages := known_limits(results.values()):
+        headline = f"Valid, but for {describe_known_limits(results.values(), run.words)}. Otherwise, {outcome}"
+        details = f"At {seconds(outages[0].time)} s: {outages[0].message}. {details}"
+    return Summary(f"{headline}. {details}", headline, details)
+
+
+def _describe_unclaimed(unclaimed: Sequence[Result]) -> str:
+    return f"{join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:

@@ -16,6 +16,7 @@ import msgspec
 from onethrone.checker import (
     catalog,
     custom,
+    failovers,
     fast_runs,
     gray_faults,
     group_results,
@@ -82,6 +83,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The factor by which the system's timeouts were divided."""
     fast_misses: list[Violation] = []
     """The waits that missed only the bound of the divided timeouts, longest first.  They break no promise."""
+    subject: str = ""
+    """What the verdict is about, in the user's own names."""
+    failovers: int | None = None
+    """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
 
     @property
     def election(self) -> ElectionKind:
@@ -97,6 +102,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def lacks_only_faults(self) -> bool:
         """Whether the only reason for doubt is that no fault was verified."""
         return [reason.code for reason in self.unknown] == ["no-fault"]
+
+    @property
+    def valid_among_many(self) -> Valid:
+        """What it counts as in a campaign or a sweep, where another run may supply the failover that it lacks."""
+        is_only_lack = not self.failovers and all(reason.code in failovers.CODES for reason in self.unknown)
+        return True if self.valid == "unknown" and self.unknown and is_only_lack else self.valid
 
     @property
     def account_s(self) -> dict[str, float]:
@@ -437,11 +448,15 @@ def build_verdict(
             violation.message = summary.name_systems(violation, systems)
     reasons = _with_exits_first(dispatcher, [*reasons, *_workload_reasons(dispatcher, run), *_reasons_of(judged)])
     valid = combine(result.valid for result in judged)
+    failover_count = failovers.count(run, results)
+    is_otherwise_fine = valid is True and reasons in ([], [inconclusive.NOTHING_JUDGED])  # else this advice misleads
+    if run.default_faults and not failover_count and is_otherwise_fine:
+        reasons.insert(0, failovers.why_none(run))
     if valid is True and reasons:
         valid = "unknown"
     limits = [] if dispatcher.lease_record is None else dispatcher.lease_record.limits
     untestable = Untestable.of(run, results.values())
-    sentences = summary.summarize(valid, results, untestable, reasons, facts, run.words, limits)
+    sentences = summary.summarize(valid, results, untestable, reasons, facts, run, limits)
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
     fast_misses = _fast_misses(history, run, results)
@@ -473,4 +488,6 @@ def build_verdict(
         untestable=untestable,
         speedup=run.speedup,
         fast_misses=fast_misses,
+        subject=run.subject,
+        failovers=failover_count,
     )

@@ -234,6 +234,7 @@ class Clusters:
         if run:
             verdict = run.verdict
             facts = (
+                "" if verdict.failovers else "No failover was tested.",
                 verdict.names_text,
                 verdict.longest.sentence,
                 verdict.untestable.sentence,

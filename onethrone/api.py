@@ -115,6 +115,11 @@ class Run:
         return self.verdict.summary
 
     @property
+    def failovers(self) -> int | None:
+        """How often a fault took the leader away and another took over, under a bound.  None in older verdicts."""
+        return self.verdict.failovers
+
+    @property
     def seed(self) -> int | None:
         """The run's seed; None if its history names none."""
         return cast("int | None", self.verdict.run.get("seed"))

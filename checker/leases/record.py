@@ -94,6 +94,8 @@ class LeaseRecord:
         """Those of disks and CPUs.  Both lists have the small ones too."""
         self.actors: set[str] = set()
         """The hosts that acted before the phase `end`."""
+        self.verified: set[str] = set()
+        """The faults whose start was verified."""
         self.ended: int | None = None
         """The time, in ns, of the phase `end`."""
         self.first_step = FOREVER
@@ -218,6 +220,7 @@ class LeaseRecord:
                 self._sized[key] = SizedFault(self.cluster.effects.hosts_in(hit), step.size, op.time)
                 faults.append(self._sized[key])
         if (op.type, step.step) == ("ok", "start") and step.has_evidence:
+            self.verified.add(step.fault)
             self._verified_at.setdefault(step.fault, op.time)
         elif step.step == "stop" and step.fault in self._verified_at:
             self._longest_fault_ns = max(self._longest_fault_ns, op.time - self._verified_at.pop(step.fault))

@@ -262,11 +262,32 @@ class _Takeover:
         return {
             "bound_s": seconds(self._bound_ns),
             "takeovers": len(moves),
+            "failovers": sum(map(self._is_failover, leaderships)),
             "takeover_times_s": [seconds(self._idle_before_ns(leadership)) for leadership in moves[:TIMES_MAX]],
             "longest_wait_s": seconds(self._longest_wait_ns),
             **self._outage_stats(),
             "account_s": {state: seconds(ns) for state, ns in account.items()},
         }
+
+    def _is_failover(self, leadership: Leadership) -> bool:
+        """Whether it replaced a holder that a verified fault had hindered since its last act (`checker.failovers`)."""
+        began = leadership.acts[0].time
+        return began <= self._end and any(
+            act.process != leadership.host and self._hinders(period, str(act.process))
+            for act in self._last_act(began - 1)
+            for period, _, _ in self._parts(act.time, began)
+        )
+
+    def _hinders(self, period: Period, host: str) -> bool:
+        record = self._record
+        if period.in_doubt or not period.faults or any(one["fault"] not in record.verified for one in period.faults):
+            return False
+        is_isolated = all(  # only without a store, where a cut leaves every candidate able
+            any(since <= period.since < until for since, until in record.spans("apart", *sorted((host, rival))))
+            for rival in record.candidates
+            if rival != host
+        )
+        return is_isolated or (period.state in (WAITING, FAULTED) and host not in period.able)
 
     def _outage_stats(self) -> dict[str, float]:
         """The boot lasts from the first start of a candidate until the first act."""

@@ -58,6 +58,7 @@ from typing import Any, Final, NamedTuple
 from onethrone.checker.cluster_state import ClusterState, ServerStates
 from onethrone.checker.cross_check import Naming, SuspectedViolation, find_namings
 from onethrone.checker.excuses import Excuse
+from onethrone.checker.failovers import FailoverCounter
 from onethrone.checker.gray_faults import describe, with_gray
 from onethrone.checker.history import Op
 from onethrone.checker.intervals import FOREVER, LeaderRef, Overlap, RoleInterval, joined, may_follow
@@ -225,6 +226,7 @@ class Convergence:
         self.bound_ns = bound_ns(cluster.run)
         self.account = TimeAccount(cluster, self.bound_ns)
         self.name_outages = NameOutages(cluster, self.bound_ns)
+        self.failovers = FailoverCounter(cluster)
         self.stayed_leaderless = False
         """Whether full recovery has begun, and nobody has led since."""
         self.apart, self.gray = Tally(), Tally()
@@ -283,6 +285,7 @@ class Convergence:
 
     def _note_intervention(self, op: Op) -> None:
         if op.process == "nemesis" and op.value.step == "start":
+            self.failovers.note_start(op)
             since = self._invoked_at.pop(op.value.fault, op.time)
             if self.cluster.fault_state.is_small(op.value.fault):
                 return
@@ -320,6 +323,8 @@ class Convergence:
             elif before or opened:
                 since = window.leaderless_since if opened else op.latest
                 cluster.snapshot_due = since + self.bound_ns
+        if self._converged:
+            self.failovers.note_converged()
         fault_state = cluster.fault_state
         if self._converged and fault_state.phase in RECOVERY_PHASES and not (fault_state.unanswered or window.is_gray):
             whole = len(window.majority) + cluster.absent.bit_count() == len(cluster.voters)
@@ -529,6 +534,7 @@ class Convergence:
         self.close()
         account = self.account
         stats = {
+            "failovers": self.failovers.count,
             **account.outage_stats(),
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }

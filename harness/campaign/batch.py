@@ -174,7 +174,8 @@ class _Batch:
             {} if job.bug else run.reached,
         )
         crash = run.failures[0].strip().splitlines()[-1] if run.failures else ""
-        outcome.judged("unknown" if run.valid is True and crash else run.valid)
+        valid = run.verdict.valid_among_many
+        outcome.judged("unknown" if valid is True and crash else valid)
         outcome.note_checked(run.verdict)
         if run.verdict.violations:
             failure = failure_of(run.verdict, self._plan.target(job.target), job.bug, run.seed)

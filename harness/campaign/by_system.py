@@ -30,7 +30,7 @@ from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
-from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, system_label
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.campaign.preference import Growth
 from onethrone.harness.campaign.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.systems.notation import FILE
@@ -140,6 +140,8 @@ class SystemResult(NamedTuple):
     """What its timeouts are divided by."""
     growth: Growth | None = None
     """Of its coverage on hosts; None if no pair was counted."""
+    lacks_failover: bool = False
+    """Whether it would be valid, but none of the system's runs on this backend judged a failover, at any speed."""
 
     @property
     def rate(self) -> Rate:
@@ -310,7 +312,21 @@ def results(
         rows.append(
             SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, speedup, growth)
         )
+    rows = [_with_failovers(plan, row, rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
+
+
+def _with_failovers(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
+    """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
+    twins = [other.counts for other in rows if (other.name, other.backend) == (row.name, row.backend)]
+    if row.word != "valid" or not row.counts.valid or any(runs.valid > runs.without_failover for runs in twins):
+        return row
+    why = next(filter(None, (runs.why_no_failover for runs in twins)), "")
+    fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]
+    if why or any(plan.fault_sets.get(name) == () for name in fault_sets):
+        outcome = f"In all runs of {row.name}, {why or 'no failover was judged; give the campaign more time'}."
+        return row._replace(word="unknown", outcome=outcome, lacks_failover=True)
+    return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
 
 
 def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:

@@ -104,7 +104,8 @@ def _count(
     verdict: Verdict, plan: CampaignPlan, job: Job, ending: str, problem: JobProblem, outcome: JobOutcome
 ) -> None:
     complete = ending == "complete"
-    outcome.judged(verdict.valid if complete or verdict.valid is False else "unknown")
+    valid = verdict.valid_among_many
+    outcome.judged(valid if complete or valid is False else "unknown")
     outcome.note_checked(verdict)
     outcome.limited = Limited.of(verdict, outcome.folder)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
@@ -116,7 +117,7 @@ def _count(
         outcome.failed(failure)
     elif complete and {reason.code for reason in verdict.unknown} == {UNCONFIRMED}:
         outcome.unknown, outcome.unconfirmed = 0, 1
-    elif complete and verdict.valid == "unknown":
+    elif complete and valid == "unknown":
         outcome.unknowns.append(msgspec.structs.replace(problem, why=verdict.summary))
     if ending == "failed":
         outcome.harness.append(problem)

@@ -199,6 +199,10 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
     damage: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one.  Earlier versions lack it."""
+    without_failover: RunsOfJob = 0
+    """The valid runs that judged no failover.  Earlier versions lack it."""
+    why_no_failover: str = ""
+    """The reason of one of those that is unknown by itself (`Verdict.valid_among_many`)."""
 
     @property
     def runs(self) -> int:
@@ -230,6 +234,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.unconfirmed += other.unconfirmed
         self.misses += other.misses
+        self.without_failover += other.without_failover
+        self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
         self.longest |= other.longest
         add_counts(self.groups, other.groups)
@@ -279,6 +285,8 @@ class JobOutcome(Tally):
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]
         self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
+        if self.valid and not verdict.failovers:
+            self.without_failover, self.why_no_failover = 1, next(iter(verdict.reasons), "")
 
     def failed(self, failure: Failure) -> None:
         key = failure.signature.key

@@ -83,6 +83,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "outcome": system.outcome,
         **_counts(system.counts),
         "epochs": results.elections(system),
+        "valid_without_failover": system.counts.without_failover,
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),

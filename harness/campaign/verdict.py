@@ -7,6 +7,7 @@ Invalid beats unknown beats valid.
 *   *Unknown*: nothing ran; a run is unknown; many runs were lost; a worker or a target completed no run; the
     canary was not detected on a backend that the plan uses; a target that plants a bug, or expects a violation, showed
     none; the harness has failed in the canary's runs since it was last detected; or the campaign stopped early.
+    So is a campaign with the default faults in which no run of some system judged a failover.
 *   *Valid*: none of these.
 
 A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
@@ -155,6 +156,8 @@ def _doubts(
             yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
     for name in totals.confirmations.open:
         yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
+    unearned = (system.outcome for system in systems if system.lacks_failover and system.word == "unknown")
+    yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
     yield from stopped
@@ -244,6 +247,8 @@ def _summary(
         limited = sum(sum(system.counts.known_limits.values()) for system in systems)
         but = f", but for known limits in {quantity(limited, 'run')}" if limited else ""
         headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
+        if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
+            headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
     return append_sentences(Summary(headline, headline, ""), *details.values())
 
 

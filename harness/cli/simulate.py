@@ -287,6 +287,7 @@ def _run_one(saver: _RunSaver, recipe: RunRecipe, options: _Options) -> int:
             "valid": run.valid,
             "summary": run.verdict.summary,
             "seed": seed,
+            "failovers": run.verdict.failovers,
             "broken": run.broken,
             "failures": run.failures,
             "run": str(folder),
@@ -433,6 +434,8 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     with progress.task(total):
         tally = sweep.run()
+    if tally.valid is True and not tally.failovers and saver.spec.schedule is None:
+        tally.problems.append("no fault caused a failover; make sure that a quorum remains without the leader")
     with progress.as_current():
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
@@ -504,6 +507,7 @@ def _sweep_json(
         "summary": _summary(tally),
         "seeds": runs,
         "runs": tally.simulations,
+        "failovers": tally.failovers,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
         "broken": dict(sorted(tally.broken.items())),
         "codes": dict(tally.codes.most_common()),
@@ -554,7 +558,8 @@ def _verdict_line(tally: SweepTally) -> str:
             reason = f" (seed {first.seed}: {first.summary.strip().splitlines()[-1]})" if first else ""
             reasons.append(f"{plural(tally.counts['unknown'], 'run is', 'runs are')} unknown{reason}")
         return f"Unknown: {'; '.join(reasons) or 'nothing was run'} ({totals})."
-    return f"Valid: {totals}, and every promise was kept."
+    tested = f" in {plural(tally.failovers, 'failover')}" if tally.failovers else ", but no failover was tested"
+    return f"Valid: {totals}, and every promise was kept{tested}."
 
 
 def _format_sweep(result: dict[str, Any]) -> str:

@@ -37,6 +37,8 @@ EXPLANATIONS = {
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
     "service-exited": ("A service exited by itself.", "Read its log under services/ in the run's folder."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
+    "no-failover": ("No failover of {subject} was tested.", "Check under Faults why none took the leader away."),
+    "no-failover-bound": ("No failover of {subject} was judged.", "A longer run will not change that."),
     "crashed": ("A server crashed without a fault.", "Read the end of its log: the crash may be a bug."),
     "killed": (
         "Something outside the test killed a server.",
@@ -139,6 +141,7 @@ def doubts_of(verdict: Verdict) -> list[Doubt]:
     explanations = EXPLANATIONS | LEASE_EXPLANATIONS if has_lease else EXPLANATIONS
     for reason in verdict.unknown if verdict.valid == "unknown" else ():
         title, advice = explanations.get(reason.code, ("The run shows too little to be valid.", ""))
-        doubt = doubts.setdefault(reason.code, Doubt(title.format(leader=verdict.words.leader), [], advice))
+        title = title.format(leader=verdict.words.leader, subject=visible(verdict.subject))
+        doubt = doubts.setdefault(reason.code, Doubt(title, [], advice))
         doubt.messages.append(visible(reason.message))
     return list(doubts.values())

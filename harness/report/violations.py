@@ -70,6 +70,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
     }
     return {
         "status": {True: "valid", False: "invalid", "unknown": "unknown"}[verdict.valid],
+        "subject": visible(verdict.subject),
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
         "caveats": visible(verdict.caveats),

@@ -45,6 +45,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from onethrone.checker.failovers import why_no_bound
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
@@ -188,6 +189,8 @@ class RunOutcome:
         return {
             "valid": self.verdict.valid,
             "summary": self.verdict.summary,
+            "subject": self.verdict.subject,
+            "failovers": self.verdict.failovers,
             "failure": self.failure,
             exit_codes.HOSTS_FAILED: self.hosts_failed,
             "repair": self.repair,
@@ -398,12 +401,16 @@ class _Run:
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
         value |= self.describe_programs(cluster, upgrades)
         value |= {"impossible_faults": self.impossible_faults} if self.impossible_faults else {}
+        if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
+            value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)
         run = msgspec.convert(first_op.value, RunOp)
         for line in run.assumptions:
             self.progress.log(line)
         for line in Untestable.of(run).reasons:
             self.progress.log(f"this run cannot test {line}")
+        if run.default_faults and (reason := why_no_bound(run)):
+            self.progress.log(f"this run cannot be valid: {reason.message}")
         monitor = ClusterMonitor(
             recorder,
             self.names,

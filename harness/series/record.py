@@ -8,6 +8,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.failovers import NO_BOUND, NO_FAILOVER
 from onethrone.checker.results import NOT_TESTED
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.series import pool
@@ -87,7 +88,7 @@ def outcome_of(verdict: Verdict, promise: str) -> Outcome:
     """
     if promise in verdict.broken:
         return "broken"
-    general = {reason.code for reason in verdict.unknown if reason.promise is None}
+    general = {reason.code for reason in verdict.unknown if reason.promise is None} - {NO_FAILOVER, NO_BOUND}
     result = next((result for result in verdict.results if result.name == promise and result.judged), None)
     if result is None:
         return "unknown"

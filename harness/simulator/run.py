@@ -10,6 +10,7 @@ The rule: everything in a `SimulatedRun` is a function of the arguments, byte fo
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -97,16 +98,25 @@ def simulate(
     if schedule is None and not bug and server_class is None:
         settings = _with_observers(settings, servers, parameters)
     value = run_value(seed, servers, bug, settings)
+    is_drawn = schedule is None
     schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
     # No name holds the simulation, so that it is garbage by the next line.
     result = _Simulation(seed, value, schedule, parameters, settings, server_class, watch).run(fork, save_to)
     compiled.collect_young()
+    if is_drawn and result.valid is True and not result.verdict.failovers and _has_default_kinds(seed, parameters):
+        # Stated only where it decides the verdict, so that other runs repeat byte for byte from their schedules.
+        result.ops[0].value["default_faults"] = True
+        result = replace(result, verdict=judge(result.ops, save_to))
     if save_to is not None:
         from onethrone.harness.simulator.save_run import save_run  # it imports the report, which takes 0.1 s
 
         save_run(result, save_to)
     return result
+
+
+def _has_default_kinds(seed: int, parameters: SimulationParameters) -> bool:
+    return parameters.kinds == draw_parameters(seed).kinds
 
 
 def _with_observers(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
@@ -140,7 +150,7 @@ def draw_schedule(
         kinds=parameters.kinds or simulated_kinds(),
         variety=storm.Variety(parameters.lasting, parameters.triggers, tuple(EVENT_LINES)),
         # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
-        isolate_leader=True if parameters.kinds == draw_parameters(seed).kinds else None,
+        isolate_leader=True if _has_default_kinds(seed, parameters) else None,
     )
 
 

@@ -104,6 +104,7 @@ class SeedResult(NamedTuple):
     codes: tuple[str, ...] = ()
     """The distinct codes of its violations."""
     longest: LongestTimes = LongestTimes()
+    failovers: int = 0
 
 
 class PausedSearch(NamedTuple):
@@ -151,7 +152,7 @@ def run_batch(batch: Batch) -> BatchResult:
 
 def classify(run: SimulatedRun) -> tuple[Valid, str]:
     """The verdict of a run for a sweep, and the reason if it is not valid."""
-    if run.valid is not True:
+    if run.verdict.valid_among_many is not True:
         return run.valid, run.verdict.summary
     if run.failures:
         return "unknown", "every promise was kept, but a server failed by itself"
@@ -173,6 +174,7 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | Pa
             seconds=worst.seconds + run.seconds,
             messages=worst.messages + run.messages,
             longest=worst.longest | run.verdict.longest,
+            failovers=worst.failovers + (run.verdict.failovers or 0),
         )
         valid, reason = classify(run)
         if combine((worst.valid, valid)) != worst.valid:
@@ -206,6 +208,7 @@ class SweepTally:
     """The results so far of unfinished guided searches. No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
+    failovers: int = 0
     longest: LongestTimes = field(default_factory=LongestTimes)
     core_s: float = 0.0
     """CPU seconds of all workers."""
@@ -240,6 +243,7 @@ class SweepTally:
             self.simulations += result.runs
             self.seconds += result.seconds
             self.messages += result.messages
+            self.failovers += result.failovers
             self.longest |= result.longest
             self.broken.update(result.broken)
             self.codes.update(result.codes)

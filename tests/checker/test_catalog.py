@@ -10,8 +10,6 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.fault_effects import ON_HOSTS
-from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.summary import summarize
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import KINDS
 from tests.checker.story import Story, good
@@ -52,10 +50,7 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
 
 def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
     verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert (
-        verdict.summary
-        == summarize(False, {r.name: r for r in verdict.results}, verdict.untestable, [], RunFacts()).text
-    )
+    assert "Under test: onethrone." in verdict.summary
     assert verdict.violations[0].message in verdict.summary
     assert "Broken: convergence. At " in verdict.summary
 

@@ -228,7 +228,7 @@ def test_a_violation_gives_the_line_to_add_and_that_line_covers_it(tmp_path: Pat
     deafen(story := outage(known_limits=[DEAF_LEADER | {"port": 2888}]), "n3", port=2888)
     verdict = story.check(tmp_path)
     assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
-    assert verdict.headline == "Valid, but for a known limit: no leader for 26 s beside a bad port 2888 at n3"
+    assert verdict.headline.startswith("Valid, but for a known limit: no leader for 26 s beside a bad port 2888 at n3.")
     assert verdict.summary.startswith(verdict.headline)
 
 

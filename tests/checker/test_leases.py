@@ -44,7 +44,7 @@ def judge(tmp_path: Path) -> Judge:
 
 def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
     verdict = handover().check(tmp_path)
-    assert verdict.headline == "Valid: no two candidates acted at once in 2 leaderships"
+    assert "no two candidates acted at once in 2 leaderships" in verdict.details
     assert tuple(result.name for result in verdict.results) == tuple(catalog.promises_of(THROUGH_LEASE))
     assert verdict.longest.leaderless_s == 3
     assert verdict.account_s == {"led": 86, "waiting": 3, "faulted": 0, "excused": 0, "unobserved": 0}
@@ -124,7 +124,7 @@ def test_a_limit_is_shown_with_its_length_and_the_advice_to_fence(tmp_path: Path
 def test_an_overlap_that_is_only_reported_is_still_named(tmp_path: Path) -> None:
     verdict = handover(stops_at=60, run={"unjudged": ["mutual-exclusion"]}).check(tmp_path)
     assert verdict.valid is True
-    assert verdict.headline.startswith("Valid only in part: mutual-exclusion broke")
+    assert "mutual-exclusion broke (not claimed" in verdict.headline
 
 
 @pytest.mark.parametrize(("host", "expected"), [("n2", "unknown: events-missing"), ("n4", "overlap")])

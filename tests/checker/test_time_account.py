@@ -518,14 +518,14 @@ def test_the_first_line_says_what_broke_although_it_is_not_claimed(tmp_path: Pat
     story.state("n2", at=10.1)
     verdict = judged(story, tmp_path)
     assert verdict.valid is True
-    assert verdict.summary.startswith("Valid only in part: unique-leader and convergence broke")
+    assert "unique-leader and convergence broke (not claimed" in verdict.headline
 
 
 @pytest.mark.parametrize(
     ("standing_leader", "unjudged", "start"),
     [
         (False, ["convergence"], "Valid:"),
-        (True, ["convergence"], "Valid only in part: convergence broke"),
+        (True, ["convergence"], "Valid: onethrone broke no claimed promise, but no failover was tested; convergence"),
         (False, [], "Invalid"),
     ],
 )

@@ -49,8 +49,9 @@ def test_invalid_beats_unknown_beats_valid(verdicts: tuple[Valid, ...]) -> None:
 
 def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
     assert good().check(tmp_path).summary == (
-        "Valid: 2 epochs had one leader each, every healthy majority had a leader within the bound of 3.2 s, and none "
-        "of 4 acknowledged values was lost (4 met a fault), under 2 verified faults of 2 kinds. "
+        "Valid: onethrone broke no promise in 1 failover. Under 2 verified faults of 2 kinds, "
+        "2 epochs had one leader each, every healthy majority had a leader within the bound of 3.2 s, and none "
+        "of 4 acknowledged values was lost (4 met a fault). "
         "Longest time without a leader: 630 ms. Longest time without an acknowledged write: 610 ms. "
         "Boot, until the first leader: 450 ms. Not tested: gray-failures, availability. "
         "Could not be tested: the promises linearizable-reads, votes and stored."

@@ -51,6 +51,17 @@ def test_an_aborted_run_adds_to_no_sum_unless_it_broke_a_promise(state: Campaign
     assert list(map(bool, figures)) == [counts] * len(figures)
 
 
+def test_a_night_is_unknown_only_until_one_run_has_judged_a_failover(state: CampaignState) -> None:
+    first, rest = GOOD.split("\n", 1)
+    op = json.loads(first)
+    op["value"] |= {"default_faults": True, "unjudged": ["convergence"]}
+    judged(state, first_run(state), f"{json.dumps(op)}\n{rest}", "complete")
+    (doubt,) = decide(PLAN_OF_ONE, state.totals).doubts
+    assert "add convergence = " in doubt
+    judged(state, first_run(state), GOOD, "complete")
+    assert decide(PLAN_OF_ONE, state.totals).valid is True
+
+
 def test_a_run_that_was_aborted_before_its_first_op_is_not_unknown(state: CampaignState) -> None:
     job = first_run(state)
     (run := state.folder / "runs" / job.id / job.id / "20261201T220000Z").mkdir(parents=True)

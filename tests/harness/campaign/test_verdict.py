@@ -69,6 +69,18 @@ def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_agai
     assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
 
 
+def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the_faults() -> None:
+    gentle = counted(make_job(7), valid=1, without_failover=1)
+    unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a bound")
+    assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
+    assert verdict(CANARY, gentle, over()).valid == "unknown"
+    assert verdict(CANARY, gentle, unbounded, over()).doubts == ("in all runs of onethrone, add a bound",)
+    chosen = msgspec.structs.replace(ON_HOSTS, fault_sets={"all": ("delay",)})
+    result = verdict(CANARY, gentle, over(), plan=chosen)
+    assert (result.valid, "no failover was tested" in result.summary.headline) == (True, True)
+    assert "failover" not in verdict(CANARY, gentle, PASSED, over(), plan=chosen).sentence
+
+
 def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
     limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
     result = verdict(CANARY, PASSED, limited, over())

@@ -39,6 +39,19 @@ DEADLINE_S = 120.0
 
 
 @pytest.mark.slow
+def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    argv = ("--servers", 3, "--groups", "1,2,3", "--weights", "2=0,3=0", "--time-limit", 20, "--results", tmp_path)
+    assert simulate("--seed", 1, *argv) == 2
+    with pytest.raises(SystemExit, match=r"^2$"):
+        main(["check", str(tmp_path / "latest")])
+    assert capsys.readouterr().out.count("Unknown: no fault caused a failover") == 2
+    assert simulate("--seeds", "1:3", "--jobs", 1, *argv) == 2
+    assert "no fault caused a failover" in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
