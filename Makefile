@@ -104,7 +104,7 @@ attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody
 	$(PYTEST) -m attach
 
 test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
-	@tools/require /usr/lib/rabbitmq:rabbitmq-server
+	@tools/require /usr/lib/rabbitmq:rabbitmq-server cc:gcc go:golang-go musl-gcc:musl-tools node:nodejs
 	$(PYTEST) -m catalog
 
 test-compose: $(TOOLS) host-packages test-packages ## Compose files and images, from the first run to a pack (30 minutes)
@@ -249,7 +249,7 @@ $(TOOLS): $(RUNTIME) requirements.lock
 	@touch $@
 
 host-packages:
-	@tools/require sshd:openssh-server ssh:openssh-client nft:nftables ip:iproute2 faketime:faketime unshare:util-linux newuidmap:uidmap umoci:umoci
+	@tools/require sshd:openssh-server ssh:openssh-client nft:nftables ip:iproute2 unshare:util-linux newuidmap:uidmap umoci:umoci
 
 # What the markers browser, system, pypy, sudo, shells and containers need, in that order.
 test-packages:

@@ -178,6 +178,14 @@ def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, l
     _keep(result, standing, reasons)
 
 
+def withdraw_if_disturbed(results: Mapping[str, Result], end: End | None) -> list[Reason]:
+    """Withdraws every violation, in place, if an instrument of ours disturbed a server.  Returns the reasons."""
+    reasons = [Reason("disturbed", why, (host,)) for host, why in (end.disturbed if end else {}).items()]
+    for result in results.values() if reasons else ():
+        _keep(result, [], [withdrawn(violation, reasons[0]) for violation in result.violations])
+    return reasons
+
+
 def withdraw_for_members(result: Result, counts_quorums: bool, cluster: ClusterState) -> None:
     """Withdraws, in place, the violations that rest on who voted at a time for which that is not known."""
     members = cluster.members

@@ -705,6 +705,10 @@ class End(msgspec.Struct):
     reason: str | None = None
     impaired: dict[str, str] = msgspec.field(default_factory=dict, name="hindered")
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
+    disturbed: dict[str, str] = {}
+    """Host -> how an instrument of ours changed what its server does."""
+    impossible_faults: dict[str, str] = {}
+    """Kind of fault -> why it was left out, where that showed only once the servers ran."""
     latency: dict[str, Any] = {}
     """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
     services: dict[str, ServiceEnd] = {}

@@ -18,7 +18,7 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.promises.interface import Promise
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
 from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import UNSORTED_REPORTS, Bound, RunOp
+from onethrone.checker.schema import UNSORTED_REPORTS, Bound, End, RunOp
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, PromiseSummary
 
@@ -78,8 +78,8 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
     promises: dict[str, str] = {}
 
     @classmethod
-    def of(cls, run: RunOp, results: Collection[Result] = ()) -> Untestable:
-        """What the op `run` states, and the promises for which `results` show that the system reported nothing."""
+    def of(cls, run: RunOp, results: Collection[Result] = (), end: End | None = None) -> Untestable:
+        """What `run` and `end` state, and the promises for which `results` show that the system reported nothing."""
         if not run.faults_known:  # logs test nothing, and their verdict says so
             return cls()
         why = run.why if isinstance(run.why, dict) else {}
@@ -90,7 +90,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
             if name in run.unjudged or (promise.opt_in and name not in run.claimed)
         }
         promises |= {name: reason for name, reason in unreported.items() if name not in promises}
-        return cls(run.impossible_faults, promises)
+        return cls(run.impossible_faults | (end.impossible_faults if end else {}), promises)
 
     @property
     def sentence(self) -> str:

@@ -441,6 +441,7 @@ def build_verdict(
     if promises or run.promises:
         ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
         results |= _judge_custom(promises, ops, dispatcher, damage)
+    reasons += inconclusive.withdraw_if_disturbed(results, facts.end)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:
@@ -455,7 +456,7 @@ def build_verdict(
     if valid is True and reasons:
         valid = "unknown"
     limits = [] if dispatcher.lease_record is None else dispatcher.lease_record.limits
-    untestable = Untestable.of(run, results.values())
+    untestable = Untestable.of(run, results.values(), facts.end)
     sentences = summary.summarize(valid, results, untestable, reasons, facts, run, limits)
     fault_damage = [] if damage is None else damage.finish()
     damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)

@@ -60,7 +60,7 @@ from msgspec.structs import replace
 
 from onethrone.nemesis import name_rounds, pairs
 from onethrone.nemesis.faults import KINDS, default_kinds
-from onethrone.nemesis.kinds.backends import FAKETIME, FRAMES, NFT, STEP_DOWN, TBF
+from onethrone.nemesis.kinds.backends import FRAMES, NFT, STEP_DOWN, TBF, VDSO
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When, log_uniform
 from onethrone.nemesis.member_rounds import MEMBER_KINDS, REMOVE, Changes, MemberRounds
 from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
@@ -250,7 +250,7 @@ def draw(
     servers: int,
     duration_s: float = 60.0,
     *,
-    capabilities: Collection[str] = (NFT.name, TBF.name, FRAMES.name, FAKETIME.name),
+    capabilities: Collection[str] = (NFT.name, TBF.name, FRAMES.name, VDSO.name),
     kinds: Collection[str] = (),
     pace: Pace = USUAL_PACE,
     variety: Variety = NO_VARIETY,

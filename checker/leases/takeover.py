@@ -156,9 +156,10 @@ class _Takeover:
         return until - since
 
     def _clock_error_ns(self, act: Op) -> int:
-        """What the clock of the last holder had gained or lost at its last act.  It may have dated its lease so."""
-        faults = [fault for fault in self._record.clock_faults if fault.since <= act.time <= fault.until]
-        return sum(fault.error_ns(act.time) for fault in faults if act.process in fault.hosts)
+        """What the clocks of the last holder and the store had gained or lost when they dated its last lease."""
+        renewed, hosts = act.time - self._record.lease.duration_ns, {act.process, *self._cluster.voters}
+        faults = [fault for fault in self._record.clock_faults if fault.since <= act.time and renewed <= fault.until]
+        return sum(fault.error_ns(act.time) for fault in faults if hosts.intersection(fault.hosts))
 
     def _ready_at(self, host: str, opened: int, retries_at: int) -> int:
         """When a candidate has had the time for one boot, and has retried."""

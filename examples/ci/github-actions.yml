@@ -20,7 +20,7 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends \
-            python3-venv openssh-server openssh-client nftables iproute2 faketime uidmap etcd-server
+            python3-venv openssh-server openssh-client nftables iproute2 uidmap etcd-server
       - name: Allow user namespaces
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - name: Install Onethrone

@@ -9,7 +9,7 @@ onethrone:
   before_script:
     - apt-get update
     - apt-get install --yes --no-install-recommends ca-certificates git python3-venv
-      openssh-server openssh-client nftables iproute2 faketime etcd-server
+      openssh-server openssh-client nftables iproute2 etcd-server
     - python3 -m venv .venv
     - .venv/bin/pip install pytest "$ONETHRONE_SOURCE"
   script:

@@ -26,11 +26,11 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
-from onethrone.harness.runs.run_schedule import Capabilities, unused_backends, usual_kinds
+from onethrone.harness.runs.run_schedule import Capabilities, usual_kinds
 from onethrone.harness.series.child import last_line
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import ServerPort, System
+from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.schedule import Schedule
 
@@ -72,17 +72,17 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
                 seen[ports] = cluster.capabilities
         for run in runs:
             kinds = run.nemesis.kinds or usual_kinds(system)
-            reasons = dict(_lacking(kinds, seen[ports], system))
+            reasons = dict(_lacking(kinds, seen[ports]))
             if len(reasons) == len(set(kinds)):
                 raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
             lacking |= reasons
     return lacking
 
 
-def _lacking(kinds: Sequence[str], capabilities: Capabilities, system: System) -> Iterator[tuple[str, str]]:
+def _lacking(kinds: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
     for kind in kinds:
         for host, of_host in capabilities.items():
-            if why := KINDS[kind].why_not({**dict.fromkeys(BACKENDS, ""), **of_host, **unused_backends(system, host)}):
+            if why := KINDS[kind].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
                 yield kind, f"{host} cannot do {kind}: {why}"
 
 

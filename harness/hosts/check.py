@@ -23,7 +23,7 @@ from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.injector import capabilities as probe
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, Backend
+from onethrone.nemesis.kinds.backends import Backend
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
@@ -166,8 +166,6 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         kinds = [name for name, kind in KINDS.items() if backend in kind.backends and kind.why_not(report.capabilities)]
         if not reason:
             add("fine", f"{capability} works")
-        elif backend and backend in CLOCK_BACKENDS:
-            add("lacking", f"no {capability} ({reason}): rules out clock for some systems", _remedy(backend, reason))
         elif backend and kinds:
             cause = BACKENDS[backend.builds_on] if report.capabilities.get(backend.builds_on) else backend
             add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", _remedy(cause, reason))

@@ -34,6 +34,7 @@ EXPLANATIONS = {
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
     "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
     "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
+    "disturbed": ("Our skewed clock made a server wait for the wrong time.", "Leave out the kind clock."),
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
     "service-exited": ("A service exited by itself.", "Read its log under services/ in the run's folder."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),

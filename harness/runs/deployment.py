@@ -62,7 +62,7 @@ from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknow
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
-from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS
+from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS, VDSO
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
 
 LOG = logging.getLogger(__name__)
@@ -438,7 +438,7 @@ class Deployment:
         """The server of a release, as the injector starts it."""
         spec = release.system.server(host)
         command = spec.command
-        is_skewed = host in self._cluster.hosts_with(BACKENDS[command.clock_backend])
+        is_skewed = host in self._cluster.hosts_with(VDSO)
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
@@ -446,7 +446,6 @@ class Deployment:
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if is_skewed else None,
-            "clock_backend": command.clock_backend,
             "supervisor": command.takes_wrappers,
             "step_down_s": self._step_down_s,
         }

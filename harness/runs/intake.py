@@ -73,7 +73,7 @@ _EVENT_ERRORS = {
     "lost": "it is lost: {reason}",
     "missed": "the controller lost {count} of its injector's events",
     "healed": "its injector received nothing from the controller for too long, and undid every fault",
-    **dict.fromkeys(("flap-failed", "skew-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
+    **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
     "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
     "filter-failed": "our seccomp filter may have made its server exit with EINTR: {error}. "
@@ -122,6 +122,10 @@ class Intake:
         """Hosts whose server's data a fault has changed.  Their state files may be unreadable."""
         self.errors: list[str] = []
         """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
+        self.impossible_faults: dict[str, str] = {}
+        """By kind, why a host has left it out for the program that it found running."""
+        self.disturbed: dict[str, str] = {}
+        """By host, how an instrument of ours has changed what its server does."""
         self.refusal: UsageError | None = None
         """The first sign that no run of this program can be judged, such as buffered output."""
         self.shutdown_ns: int | None = None
@@ -270,6 +274,9 @@ class Intake:
         name = event["event"]
         if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
+        if name in ("unsupported", "wait-escaped"):
+            self._note_instrument(host, event)
+            return
         if host not in self._servers or name == "health":  # `harness.runs.startup` follows services and health checks
             return
         if name == STALLED:
@@ -282,6 +289,21 @@ class Intake:
             self._monitor.log(f"{host}: what its server left on the disk is not judged: {event['error']}")
         elif name != "missed":
             self._record_event(host, name, event)
+
+    def _note_instrument(self, host: str, event: dict[str, Any]) -> None:
+        if event["event"] == "unsupported":
+            self.impossible_faults.setdefault(event["kind"], f"on {host}, {event['why']}")
+            return
+        self.disturbed[host] = (
+            f"on {host}, {event['program']} waits in a way that does not follow our skewed clock; "
+            "leave out the kind `clock`"
+        )
+        self._monitor.log(self.disturbed[host])
+
+    def end_fields(self) -> dict[str, Any]:
+        """What the op `end` says about our instruments."""
+        fields = {"impossible_faults": dict(self.impossible_faults), "disturbed": dict(self.disturbed)}
+        return {name: field for name, field in fields.items() if field}
 
     def _record_event(self, host: str, name: str, event: dict[str, Any]) -> None:
         host_ns = event["host_time"]

@@ -859,7 +859,7 @@ class Phases:
         value |= {"latency": measured} if measured else {}
         shutdown_ns = self.deployment.intake.shutdown_ns
         value |= {"stopping_at": shutdown_ns - self.recorder.origin_ns} if shutdown_ns else {}
-        value |= self.deployment.order.end_fields()
+        value |= self.deployment.order.end_fields() | self.deployment.intake.end_fields()
         self.recorder.note("controller", "info", "end", value)
         for problem in (
             self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()

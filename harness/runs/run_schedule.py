@@ -42,7 +42,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.nemesis import member_rounds, possible_changes, target_lists
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts, default_kinds
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.kinds.members import SAME, MemberKind
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
@@ -226,15 +226,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
         own[MEMBERS.name] = why_no_membership(system, name)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
-        capabilities[name] = {**of_host, **own, **unused_backends(system, name), **refused}
+        capabilities[name] = {**of_host, **own, **refused}
     return capabilities
-
-
-def unused_backends(system: System, host: str) -> dict[str, str]:
-    """The back ends of `clock` that the host's server has not chosen, each with that as the reason."""
-    chosen = system.server(host).command.clock_backend
-    why = f"{system.profile().name} needs the back end {chosen}"
-    return {backend.name: why for backend in CLOCK_BACKENDS if backend.name != chosen}
 
 
 def usual_kinds(system: System, has_spares: bool = False) -> list[str]:

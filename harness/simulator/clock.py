@@ -2,7 +2,7 @@
 
     reading = base + (true_ns - since) * rate / 1,000,000       a rate of 1,000,000 is normal, and 0 is frozen
 
-A clock never runs backward (`nemesis.injector.faketime`). When the fault ends, a clock that fell behind catches up, and
+A clock never runs backward (`nemesis.injector.clocks`). When the fault ends, a clock that fell behind catches up, and
 one that got ahead stays ahead until its server restarts.
 """
 

@@ -76,7 +76,6 @@ SECCOMP_RULES: list[dict[str, Any]] = [
 """Of what Docker refuses, that which needs no capability.  The last two are CLONE_NEWUSER and AF_VSOCK."""
 MASKED = [f"/proc/{name}" for name in ("acpi", "asound", "kcore", "keys", "sched_debug", "scsi", "timer_list")]
 READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
-LIBRARY_FOLDERS = ("/lib/{}-linux-gnu", "/usr/lib/{}-linux-gnu", "/lib64", "/usr/lib64", "/lib", "/usr/lib")
 
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
 _CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
@@ -142,17 +141,6 @@ def account(root: str, user: str) -> tuple[dict[str, Any], str]:
     return {"uid": int(row[2]), "gid": gid, "additionalGids": [gid, *others], "umask": 0o022}, row[5] or "/"
 
 
-def can_load(root: str, library: str) -> bool:
-    """Whether the glibc below this root is as new as a library of the host needs it."""
-
-    def newest(content: bytes) -> int:
-        return max(map(int, re.findall(rb"GLIBC_2\.(\d{1,3})[.\0]", content)), default=-1)
-
-    folders = [folder.format(os.uname().machine) for folder in LIBRARY_FOLDERS]
-    usable = [folder for folder in folders if read(root, f"{folder}/libm.so.6")]
-    return bool(usable) and newest(read(root, f"{usable[0]}/libc.so.6")) >= newest(read("/", library))
-
-
 def signal_number(name: str) -> int:
     """The number of `SIGINT`, `int`, `2` or `SIGRTMIN+3`.  Raises NotStarted."""
     base, _, offset = name.upper().removeprefix("SIG").partition("+")
@@ -209,21 +197,6 @@ class Setup:
         of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in by_target if target != "/"]
-
-    def processes_for_faketime(self) -> list[int]:
-        """Process 1 and its descendants, as the host numbers them.  None if their clocks are skewed in another way."""
-        parents = {}
-        for name in filter(str.isdecimal, os.listdir("/proc")):
-            with contextlib.suppress(OSError, IndexError):
-                parents[int(name)] = int(_stat(int(name))[1])
-        try:
-            status = _running(self.base)
-        except (OSError, KeyError):
-            return []
-        pids = [] if status.get("lacks_faketime") else [status["init"][0]]
-        for pid in pids:
-            pids += [child for child, parent in parents.items() if parent == pid]
-        return pids
 
     def follower(self, folder: str, name: str, offset: int) -> list[str]:
         """The command that prints a file from this offset on.  `folder` is a real path that ends in a slash."""
@@ -479,7 +452,6 @@ class Launcher:
         user, home = account(self._root, setup.config["user"] or setup.image.get("User") or "")
         environment = {"HOME": home, **setup.environment, **added_variables()}
         mounts = [*self._usual_mounts(), *(self._volume(volume, user) for volume in setup.volumes())]
-        mounts += self._share_faketime(environment)
         os.makedirs(resolve(self._root, setup.cwd), exist_ok=True)
         low_ports = ["CAP_NET_BIND_SERVICE"]  # Docker opens them to every user
         process = {
@@ -570,29 +542,6 @@ class Launcher:
             if not os.path.exists(path):  # else another host was faster with a volume that they share
                 raise
 
-    def _share_faketime(self, environment: dict[str, str]) -> list[dict[str, Any]]:
-        """Give the container our libfaketime, if a fault needs it and the image can load it.  Returns the mounts."""
-        library, clock = os.environ.get("ONETHRONE_PRELOAD"), os.environ.get("FAKETIME_TIMESTAMP_FILE")
-        if not (library and clock):
-            return []
-        if not can_load(self._root, library):
-            self._report(lacks_faketime=True)
-            return []
-        environment.update({name: value for name, value in os.environ.items() if name.startswith("FAKETIME")})
-        environment["LD_PRELOAD"] = " ".join(filter(None, ("/dev/libfaketime.so", environment.get("LD_PRELOAD"))))
-        semaphore, memory = environment["FAKETIME_SHARED"].split()
-        shared = [f"/dev/shm/sem.{semaphore[1:]}", f"/dev/shm{memory}"]
-        for path in shared:
-            os.chmod(path, 0o666)  # an entrypoint may change its user
-        folders = [os.path.dirname(clock)]
-        if os.path.isdir(site := f"{self._setup.base}/skewed-python"):  # see `lease.clocks_on_host`
-            environment["PYTHONPATH"] = ":".join(filter(None, (site, environment.get("PYTHONPATH"))))
-            folders.append(site)
-        return [
-            _bind(library, "/dev/libfaketime.so", read_only=True),
-            *(_bind(path, path, read_only=path in folders) for path in [*shared, *folders]),
-        ]
-
 
 def _is_unused(folder: str) -> bool:
     """Whether it is as `mkdir` left it."""
@@ -647,9 +596,7 @@ def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
     keep_mounts_private()
     bundle, pid_file = _load(f"{folder}/config.json"), f"{folder}/crun/exec-{os.getpid()}"
     process = bundle["process"]
-    variables = dict(entry.split("=", 1) for entry in process["env"] if not entry.startswith("FAKETIME"))
-    if variables.get("LD_PRELOAD", "").startswith("/dev/"):  # a fault skews the server's clock alone
-        variables["LD_PRELOAD"] = variables["LD_PRELOAD"].partition(" ")[2]
+    variables = dict(entry.split("=", 1) for entry in process["env"])
     environment = [f"{name}={value}" for name, value in {**variables, **added_variables()}.items()]
     cwd = os.path.join(os.path.dirname(folder), "data")  # a system file's working directory, if the container has it
     cwd = cwd if any(mount["destination"] == cwd for mount in bundle["mounts"]) else process["cwd"]

@@ -492,8 +492,6 @@ class Command:
         reader: A program that reads the server's output from a terminal, and writes to `output` in its place.  No
             fault reaches it, and it lasts as long as the run.
         clock: What a clock fault skews: `monotonic` for both of the server's clocks, or `wall` for that one alone.
-        clock_backend: How a clock fault reaches it.  `faketime` suits a program that asks the C library for the time.
-            `vdso` suits one that never waits until a given time, but only for a length of time, such as a Go program.
         takes_wrappers: The program is a supervisor.  It gets `ServerSpec.wrappers` as more arguments, and starts the
             real server through them, as the server's user.
         exits: The exits that are the system's design.  Any other that no fault explains breaks `no-crash`.
@@ -509,7 +507,6 @@ class Command:
     clock: Literal["monotonic", "wall"] = "monotonic"
     takes_wrappers: bool = False
     exits: Sequence[DesignedExit] = ()
-    clock_backend: Literal["faketime", "vdso"] = "faketime"
 
 
 @dataclass(frozen=True)

@@ -30,7 +30,16 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
-from onethrone.nemesis.injector import capabilities, faketime, net, packet_queues, releases, tcp_retries, wall_clock
+from onethrone.nemesis.injector import (
+    capabilities,
+    clocks,
+    linux,
+    net,
+    packet_queues,
+    releases,
+    tcp_retries,
+    wall_clock,
+)
 from onethrone.nemesis.injector.addresses import check_book, check_home, mac_of
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
@@ -328,23 +337,27 @@ class ClockAction(Action):
         change: dict[str, Any] = {
             name: request[name] for name in ("change", "offset_ms", "rate", "period_ms") if name in request
         }
-        server.clock.set(fault_id, change)
+        server.clock.set(fault_id, change, server.own_members())
         self.host.update_watchdog()
-        self.host.later(CLOCK_SEARCH_S, lambda: self._search(server, fault_id))
+        if not server.clock.is_watched:
+            server.clock.is_watched = True
+            self.host.later(CLOCK_SEARCH_S, lambda: self._watch(server))
         if change["change"] == "strobe":
             self.host.later(change["period_ms"] / 1000, lambda: self._strobe(server, fault_id, change["period_ms"]))
         return (yield from self._read_clock(server))
 
-    def _search(self, server: ServerProcess, fault_id: str) -> None:
-        """The timer that skews the processes that start meanwhile; ends with the fault."""
-        if server.clock is None or fault_id not in server.clock.faults:
-            return
-        try:
+    def _watch(self, server: ServerProcess) -> None:
+        """The timer that skews new processes during a fault, and looks for waits that hang through our doing."""
+        clock = server.clock
+        assert clock is not None
+        if clock.faults:
             server.spread_skew()
-        except Refused as error:
-            self.host.notify("skew-failed", fault=fault_id, error=str(error))
-            return
-        self.host.later(CLOCK_SEARCH_S, lambda: self._search(server, fault_id))
+        for process, skewed in clock.processes.items():
+            if skewed.newly_escaped():
+                self.host.notify("wait-escaped", program=linux.program_name(process.pid))
+        clock.is_watched = bool(clock.faults or clock.skew.kept) and self.host.servers.get(server.name) is server
+        if clock.is_watched:
+            self.host.later(CLOCK_SEARCH_S, lambda: self._watch(server))
 
     def _strobe(self, server: ServerProcess, fault_id: str, period_ms: float) -> None:
         """A strobe's timer: leap and stop again; ends with the fault."""
@@ -368,8 +381,8 @@ class ClockAction(Action):
             if missed := (yield from _spread_skew(server)):
                 return {"skewed_when_resumed": missed}
             proc, skew = server.proc, clock.skew
-            patched = next(iter(clock.in_vdso(server.own_processes())), None)
-            if proc is None or not (patched or clock.has_library):
+            skewed = next((process for process, own in clock.processes.items() if own.is_skewed), None)
+            if proc is None or skewed is None:
                 return {"pid": None, "down": True}
             address = server.definition.get("clck")
             readings = None
@@ -377,7 +390,7 @@ class ClockAction(Action):
                 readings = yield from _query_clock(address)
             source = "the server" if readings else "a probe"
             try:
-                readings = readings or (yield from faketime.probe(clock, proc.pid, CLOCK_GAP_S, patched))
+                readings = readings or (yield from clocks.probe(skewed, CLOCK_GAP_S))
             except ProcessLookupError:
                 if time.monotonic() > until:
                     raise Refused("no process of the server lives long enough to have its clock read") from None
@@ -385,7 +398,7 @@ class ClockAction(Action):
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
             unchanged = clock.skew == skew and server.proc == proc
             if unchanged or clock.strobe_ms() is not None or time.monotonic() > until:
-                return {"pid": proc.pid, **faketime.verify_readings(readings, clock, source, bool(patched))}
+                return {"pid": proc.pid, **clocks.verify_readings(readings, clock, source)}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
         verified: dict[str, Any] = {}
@@ -998,21 +1011,22 @@ def _raise_problems(problems: list[str]) -> dict[str, Any]:
 
 
 def _spread_skew(server: ServerProcess) -> Generator[float, None, list[int]]:
-    """Let every process of the server notice its skew.  Raises Refused.
+    """Give every process of the server its skew.  Raises Refused.
 
-    Returns the processes that another fault has stopped inside their vDSO.  `ClockAction._search` skews them later.
+    Returns the processes that another fault has stopped in mid-computation.  `ClockAction._watch` skews them later.
     """
     until = time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
-    server.spread_skew()  # and once more, for what was forked meanwhile
-    while (missed := server.spread_skew()) and not server.is_held:
+    server.spread_skew()
+    missed = server.spread_skew()  # once more, for what was forked meanwhile
+    while missed and not server.is_held:
         if time.monotonic() > until:
-            raise Refused("the clock of process %d cannot be skewed: it never stops outside its vDSO" % missed[0])
-        yield 0.002
-    server.nudge()
+            raise Refused("the clock of process %d cannot be skewed: it does not get to run" % missed[0])
+        yield 0.005
+        missed = [pid for pid in server.spread_skew() if pid in missed]
     return missed
 
 
-def _query_clock(address: list[Any]) -> Generator[float, None, list[faketime.Reading] | None]:
+def _query_clock(address: list[Any]) -> Generator[float, None, list[clocks.Reading] | None]:
     """Two readings of the server's own clock, by the four-letter word `clck`; None if it does not answer."""
     readings = []
     for gap_s in (0.0, CLOCK_GAP_S):
@@ -1038,7 +1052,7 @@ def _query_clock(address: list[Any]) -> Generator[float, None, list[faketime.Rea
                     else:
                         text += chunk
                 reply = json.loads(text)
-                readings.append(faketime.Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+                readings.append(clocks.Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
             except (OSError, ValueError, KeyError):
                 return None
     return readings

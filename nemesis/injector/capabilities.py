@@ -28,13 +28,7 @@ from typing import Any
 DEADLINE_S = 10.0
 """Maximum seconds that one command may take."""
 TABLE = "onethrone_probe"
-TOOLS = ("nft", "tc", "ip", "timeout", "sha256sum", "faketime", "java")
-FAKETIME_LIBRARIES = (
-    "/usr/lib/*/faketime/libfaketime.so.1",
-    "/usr/lib*/faketime/libfaketime.so.1",
-    "/usr/local/lib/faketime/libfaketime.so.1",
-)
-FAKETIME_SHIFT_S = 1000000
+TOOLS = ("nft", "tc", "ip", "timeout", "sha256sum", "java")
 """How far the test moves a clock."""
 
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
@@ -112,7 +106,6 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("netem", lambda: queueing("netem", "delay 1ms")),
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: results["tbf"] or frames()),
-        ("faketime", faketime),
         ("vdso", vdso),
         ("seccomp", seccomp),
         ("snapshots", lambda: results["seccomp"] or results["nft"]),
@@ -211,30 +204,10 @@ def device_mapper() -> str:
     return "" if shutil.which("mke2fs", path=_path()) else "there is no mke2fs on the host"
 
 
-def faketime_library() -> str | None:
-    """Where libfaketime is, or None."""
-    return next((path for pattern in FAKETIME_LIBRARIES for path in sorted(glob.glob(pattern))), None)
-
-
-def faketime() -> str:
-    library = faketime_library()
-    if library is None:
-        return "libfaketime is not on the host"
-    command = [sys.executable, "-c", "import time; print(int(time.time()))"]
-    faked = _run(command, LD_PRELOAD=library, FAKETIME="+%ds" % FAKETIME_SHIFT_S, FAKETIME_NO_CACHE="1")
-    real = _run(command)
-    if faked.returncode != 0:
-        return _reason(faked)
-    shift = int(faked.stdout) - int(real.stdout)
-    if abs(shift - FAKETIME_SHIFT_S) > 10 * DEADLINE_S:
-        return "libfaketime moved the clock by %d s instead of %d s" % (shift, FAKETIME_SHIFT_S)
-    return ""
-
-
 def vdso() -> str:
     """Whether root may write to the vDSO of a process of another user, as servers often are."""
     if os.uname().machine != "x86_64":
-        return "clocks are skewed through the vDSO only on x86-64, not on %s" % os.uname().machine
+        return "clocks can be skewed only on x86-64, not on %s" % os.uname().machine
     try:
         try:
             cat = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, user=NOBODY)
@@ -302,7 +275,6 @@ def facts(folder: str, scripts: dict[str, str]) -> dict[str, Any]:
         "python": ".".join(str(part) for part in sys.version_info[:3]),
         "kernel": os.uname().release,
         "tools": {tool: shutil.which(tool, path=_path()) or "" for tool in TOOLS},
-        "faketime_library": faketime_library() or "",
         "disk_free_bytes": disk.f_bavail * disk.f_frsize,
         "disk_writable": os.access(folder, os.W_OK),
         "boot_id": boot_id(),
@@ -315,13 +287,13 @@ def _path() -> str:
     return os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin"
 
 
-def _run(command: list[str], stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
+def _run(command: list[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
     """A command with a deadline.  A command that is missing or passes its deadline fails, and says so."""
     try:
         return subprocess.run(
             command,
             input=stdin,
-            env=dict(os.environ, PATH=_path(), LC_ALL="C", **environment),
+            env=dict(os.environ, PATH=_path(), LC_ALL="C"),
             capture_output=True,
             text=True,
             timeout=DEADLINE_S,

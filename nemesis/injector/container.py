@@ -41,10 +41,6 @@ class Container:
         """Process 1, while it runs.  It leads a process group."""
         return self._living("init")
 
-    def lacks_faketime(self) -> bool:
-        """Whether the launcher has found that the image cannot load our libfaketime."""
-        return bool(self._status().get("lacks_faketime"))
-
     def stop(self) -> bool:
         """Send process 1 its stop signal, as Docker does.  False if there is no such process."""
         if init := self.init:

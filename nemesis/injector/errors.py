@@ -14,3 +14,7 @@ class NotInstalled(Refused):
 
 class Indeterminate(Refused):
     """The request failed, and part of it may be in force."""
+
+
+class Unsupported(Refused):
+    """The fault cannot be made safely for this program, so the run leaves it out by name."""

@@ -147,12 +147,9 @@ class Family:
 
     def destroy(self, deadline_s: float = 5.0) -> list[int]:
         """Kill everything, also the helpers, and wait until it is gone.  Returns the processes that are left."""
-        until, killed = time.monotonic() + deadline_s, set()
+        until = time.monotonic() + deadline_s
         while (left := [process.pid for process in self.signal(signal.SIGKILL, True)]) and time.monotonic() < until:
-            killed.update(left)
             time.sleep(0.002)
-        for pid in killed:
-            linux.remove_shared_memory(pid)
         return left
 
 

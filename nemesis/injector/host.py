@@ -115,7 +115,6 @@ class Host:
         """Send the watchdog what would have to be undone now; `table` and `devices` are about to be used."""
         running = [server for server in self.servers.values() if server.proc is not None and not server.attached]
         attached = [server for server in self.servers.values() if isinstance(server, AttachedServer)]
-        fake_clocks = [server.clock for server in self.servers.values() if server.clock is not None]
         self._send_state(
             {
                 "table": table or bool(self.rules.faults),
@@ -123,14 +122,13 @@ class Host:
                 "servers": [list(server.proc) for server in running if server.proc is not None],
                 "guardians": [list(life.guardian) for server in self.servers.values() for life in server.lives],
                 "attached": [server.watchdog_state() for server in attached],
-                "clocks": [clock.watchdog_state() for clock in fake_clocks],
+                "clocks": [server.name for server in self.servers.values() if server.clock is not None],
                 "host_clock": self.clock.watchdog_state(),
                 "mounts": [self.volume.path] if self.volume is not None else [],
                 "disk": self.disk.location if self.disk is not None else None,
                 "commands": [command for commands in self.undo_commands.values() for command in commands],
                 "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]
-                + [clock.path for clock in fake_clocks]
                 + self.names.files,
             }
         )

@@ -139,13 +139,14 @@ def kill_one(proc: Identity, deadline_s: float = 5.0) -> None:
         time.sleep(0.002)
 
 
-def remove_shared_memory(pid: int) -> None:
-    """Remove what libfaketime left of a killed process in /dev/shm."""
-    for name in ("faketime_shm_%d" % pid, "sem.faketime_sem_%d" % pid):
-        try:
-            os.unlink("/dev/shm/" + name)
-        except OSError:
-            continue
+def program_name(pid: int) -> str:
+    """What to call the process in a message."""
+    return os.path.basename(program(pid) or "process %d" % pid)
+
+
+def cpu_ticks(pid: int, thread: int) -> int:
+    """The CPU time of a thread, in clock ticks; 0 if it is gone."""
+    return sum(map(int, (_stat("/proc/%d/task/%d/stat" % (pid, thread)) or [])[11:13]))
 
 
 def run(*command: str, deadline_s: float | None = None) -> str:

@@ -3,7 +3,7 @@
 The model.  A request with a `fault` starts one, and an action applies it (`nemesis.injector.actions`).  `undo` releases
 everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
 
-    start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "clock_backend", "stop_s", "clck",
+    start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
                 "restart", "health", "data": {"path", "installed", "seed"}}}
                 or none: as before

@@ -37,7 +37,7 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import exits, faketime, linux, state_files, syncs, vdso
+from onethrone.nemesis.injector import clocks, exits, linux, state_files, syncs
 from onethrone.nemesis.injector.container import Container
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
@@ -106,12 +106,9 @@ class ServerProcess:
         """Until when it is started again after any exit of its own, on that clock."""
         self.health = Health(definition, notify) if definition.get("health") else None
         self._container = Container(definition.get("container"))
-        mode, path = definition.get("clock"), os.path.join(folder, "clock-" + self.name)
-        if mode and definition.get("container"):  # the container sees the file's whole folder
-            path = os.path.join(definition["container"], "clock", "skew")
-            os.makedirs(os.path.dirname(path), exist_ok=True)
-            os.chmod(os.path.dirname(path), 0o755)
-        self.clock = faketime.FakeClock(path, mode, definition.get("clock_backend", "faketime")) if mode else None
+        mode = definition.get("clock")
+        self.clock = clocks.FakeClock(mode, self._on_unskewable) if mode else None
+        self._unskewable: set[str] = set()
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
 
@@ -129,8 +126,7 @@ class ServerProcess:
         assert self.proc is not None
         proc = self.proc
         if self.clock is not None:
-            loader = (self.clock.anchor and linux.identity(self.clock.anchor.pid)) or proc
-            self.clock.started((yield from _library_start(loader)) if self.clock.has_library else None)
+            self.clock.started()
         if self.paused:
             yield from self._stop_threads(proc)
         if not linux.alive(proc) and not self._restarts:
@@ -205,21 +201,13 @@ class ServerProcess:
         return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
 
     def spread_skew(self) -> list[int]:
-        """Write the skew into each vDSO that needs it.  Returns the processes to try again.  Raises Refused."""
-        if self.clock is None:
-            return []
-        if self._container.lacks_faketime():
-            self.clock.use_vdso()
-        processes = self.clock.in_vdso(self.own_processes())
-        return vdso.apply(processes, self.clock.skew, self.clock.mode == "wall", resume=not self.is_held)
+        """Give each process the skew of the clock.  Returns those to try again."""
+        return self.clock.spread(self.own_members()) if self.clock else []
 
-    def nudge(self) -> None:
-        """Wake the process from epoll, so that it reads its clock; otherwise it may not notice a skew."""
-        if self.proc is not None and not self.is_held:
-            leader = self._container.init or self.proc
-            linux.signal_group(leader, signal.SIGSTOP)
-            linux.signal_group(leader, signal.SIGCONT)
-            self.family.signal(signal.SIGCONT, helpers=True)  # a new child may have left the group between the two
+    def _on_unskewable(self, why: str) -> None:
+        if why not in self._unskewable:
+            self._unskewable.add(why)
+            self._notify("unsupported", kind="clock", why=why)
 
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
@@ -241,7 +229,6 @@ class ServerProcess:
         """Dispose of the server at once, because the injector exits.  Returns False if that failed."""
         if self.proc is not None:
             self._halt(signal.SIGKILL)
-            linux.remove_shared_memory(self.proc.pid)
         for wait_s in self._close_terminal():
             time.sleep(wait_s)
         return not self._destroy()
@@ -251,8 +238,6 @@ class ServerProcess:
         if self.health is not None:
             self.health.close()
         left = [pid for life in self.lives for pid in life.destroy()]
-        if self.clock is not None:
-            self.clock.drop_anchor()
         supervisor, self.syncs = self.syncs, None
         if supervisor is not None:
             supervisor.close()
@@ -285,7 +270,6 @@ class ServerProcess:
         if not requested and self._filter_is_to_blame():
             requested = "kill"
         self.proc, self._requested_stop = None, ""
-        linux.remove_shared_memory(proc.pid)
         self._last_code = code
         self.own_exits += not requested
         always_restarts = self.definition.get("restart_s") is not None
@@ -379,10 +363,13 @@ class ServerProcess:
         """Every process of the server."""
         return [process.pid for process in self.family.members()]
 
-    def own_processes(self) -> list[linux.Identity]:
+    def own_members(self) -> list[linux.Process]:
         """The same without the first one, if that is a `supervisor` of ours: its clock and its pace must stay true."""
         ours = self.family.first if self.definition.get("supervisor") else None
-        return [process.identity for process in self.family.members() if process.identity != ours]
+        return [process for process in self.family.members() if process.identity != ours]
+
+    def own_processes(self) -> list[linux.Identity]:
+        return [process.identity for process in self.own_members()]
 
     @property
     def is_held(self) -> bool:
@@ -441,10 +428,6 @@ class ServerProcess:
                 if definition.get("reader"):
                     self._terminal = self._terminal or Terminal(definition, environment, stdout)
                     environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
-                if self.clock is not None:
-                    self.clock.reset()
-                    in_container = bool(definition.get("container"))
-                    environment.update(self.clock.anchored_environment() if in_container else self.clock.environment())
                 if definition.get("syncs"):
                     self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition, self.sync_faults)
                 life = GuardedFamily(
@@ -475,16 +458,6 @@ def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
         yield 0.001
         threads &= stopped()
     return sorted(threads)
-
-
-def _library_start(proc: linux.Identity) -> Generator[float, None, int | None]:
-    """When libfaketime was loaded into a new process; None if that has exited.  Raises Refused."""
-    until = time.monotonic() + DEADLINES.scaled(5)
-    while (start := faketime.library_start(proc.pid)) is None and linux.alive(proc):
-        if time.monotonic() > until:
-            raise Refused("libfaketime is not loaded in process %d, so its clock cannot be skewed" % proc.pid)
-        yield 0.002
-    return start
 
 
 def check_definition(definition: object) -> dict[str, Any]:

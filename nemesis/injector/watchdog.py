@@ -31,7 +31,7 @@ import time
 import traceback
 from typing import Any
 
-from onethrone.nemesis.injector import addresses, attached, faketime, linux, mapped_disk, net, packet_queues, wall_clock
+from onethrone.nemesis.injector import addresses, attached, linux, mapped_disk, net, packet_queues, vdso, wall_clock
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family
 from onethrone.nemesis.injector.volume import unmount
@@ -205,12 +205,9 @@ def _delete_files(state: dict[str, Any]) -> None:
         _delete(path)
 
 
-def _heal_clocks(clocks: list[dict[str, Any]], family: Family) -> None:
-    for clock in clocks:
-        try:
-            faketime.heal(clock, [process.identity for process in family.members(helpers=True)])
-        except OSError as error:
-            _log("cannot heal a clock: %s" % error)
+def _heal_clocks(clocks: list[str], family: Family) -> None:
+    if clocks:
+        vdso.heal(process.identity for process in family.members(helpers=True))
 
 
 def _remove_rules(within_s: float) -> bool:

@@ -82,12 +82,7 @@ RESOLVER = Backend(
     remedy="Use the hosts of a lab (--hosts lab:5).",
 )
 
-FAKETIME = Backend(
-    "faketime", remedy="Install libfaketime on the host (Debian: apt-get install faketime).", common=True, at_start=True
-)
 VDSO = Backend("vdso", remedy="Use hosts with x86-64 and a vDSO.", privilege="SYS_PTRACE", common=True, at_start=True)
-CLOCK_BACKENDS = (FAKETIME, VDSO)
-"""Neither can stand in for the other: each system says which one it uses."""
 HOST_CLOCK = Backend("host-clock")
 
 MOUNT = Backend(

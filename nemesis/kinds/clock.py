@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.backends import CLOCK_BACKENDS
+from onethrone.nemesis.kinds.backends import VDSO
 from onethrone.nemesis.kinds.interface import (
     Draw,
     Fault,
@@ -31,7 +31,7 @@ class ServerClockFault(OnServers):
         "The server's wall and monotonic clocks jump ahead, drift, freeze, or strobe (alternately stop and jump). The "
         "host's clock is not touched."
     )
-    backends = CLOCK_BACKENDS
+    backends = (VDSO,)
     params = {
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
@@ -69,10 +69,6 @@ class ServerClockFault(OnServers):
         if params["change"] == JUMP:
             return {"delay_s": params["offset_ms"] / 1000}
         return {"drift": abs(params["rate"] - 1) if params["change"] == SKEW else 1.0}
-
-    def history_fields(self, params: Params) -> dict[str, Any]:
-        """Whether the clock runs at the rate of true time while the fault lasts: a jump does not change the rate."""
-        return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         by_variant: dict[str, Params] = {

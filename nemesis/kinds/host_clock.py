@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from typing import Any
 
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
 from onethrone.nemesis.kinds.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
@@ -56,9 +55,6 @@ class HostClockFault(OnServers):
         if params["change"] == JUMP:
             return {"delay_s": abs(params["offset_ms"]) / 1000}
         return {"drift": abs(params["rate"] - 1)}
-
-    def history_fields(self, params: Params) -> dict[str, Any]:
-        return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return _DRAWN.get(variant, {})

@@ -1,9 +1,7 @@
-"""The host's own monotonic clock, even in a process whose clock is skewed by libfaketime.
+"""The host's own monotonic clock, even in a process whose clock is skewed.
 
-libfaketime (LD_PRELOAD) replaces `clock_gettime` for the process.  A server has to use the skewed clock, but its
-events file must carry the true one, or the events of several hosts could not be ordered.  The C
-library's `syscall`, looked up in the library itself and not among the preloaded ones, bypasses the
-replacement.
+A clock fault replaces `clock_gettime` for the process.  A server has to use the skewed clock, but its events file must
+carry the true one, or the events of several hosts could not be ordered.  A system call bypasses the replacement.
 """
 
 from __future__ import annotations

@@ -171,7 +171,6 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "netem",
         "delay-line",
         "dup",
-        "faketime",
         "vdso",
         "step-down",
         "releases",

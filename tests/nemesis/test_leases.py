@@ -123,7 +123,7 @@ def test_a_target_needs_the_role_that_it_names() -> None:
 
 
 def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
-    capabilities = {"s1": {"faketime": "no library"}, "c1": {"faketime": ""}, "c2": {"faketime": ""}}
+    capabilities = {"s1": {"vdso": "no library"}, "c1": {"vdso": ""}, "c2": {"vdso": ""}}
     for target, refused in (("acting", False), ("random", True), ("store", True)):
         schedule = Schedule(
             seed=1,

@@ -18,7 +18,7 @@ from onethrone.nemesis.faults import KINDS, Fault, Kind, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, Pace, Variety, draw, permanent
 
-NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
+NETEM = ("nft", "tbf", "frames", "vdso", "netem", "dup")
 
 
 @pytest.mark.parametrize("act_s", [12.0, 20.0])
@@ -35,7 +35,7 @@ def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed
     st.integers(3, 51),
     st.floats(30, 200),
     st.floats(0.3, 5),
-    st.sampled_from([(), ("nft",), ("faketime",), ("nft", "faketime"), NETEM]),
+    st.sampled_from([(), ("nft",), ("vdso",), ("nft", "vdso"), NETEM]),
 )
 def test_every_schedule_keeps_its_rules(
     seed: int, servers: int, duration_s: float, detect_s: float, capabilities: tuple[str, ...]

@@ -78,8 +78,8 @@ SEEDS_OF_SCHEDULES = range(1, 6)
 SEEDS_OF_KNOBS = range(1, 51)
 CAPABILITIES: dict[str, tuple[str, ...]] = {
     "no capability": (),
-    "all but netem": ("nft", "tbf", "frames", "faketime"),
-    "all capabilities": ("nft", "tbf", "frames", "faketime", "netem", "dup"),
+    "all but netem": ("nft", "tbf", "frames", "vdso"),
+    "all capabilities": ("nft", "tbf", "frames", "vdso", "netem", "dup"),
 }
 DURATIONS_S = (60.0, 240.0)
 KINDS: dict[str, tuple[str, ...]] = {"every kind": (), "kill and pause": ("kill", "pause")}

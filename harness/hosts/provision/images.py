@@ -38,7 +38,7 @@ from onethrone.harness.hosts.provision.linux import PATH
 
 RELEASES = ("bookworm", "trixie")
 """Of Debian: 12 and 13.  The first is the default."""
-PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "faketime", "procps", "sudo", "curl")
+PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "procps", "sudo", "curl")
 """What our faults need on every host, and curl for the polls of the catalog."""
 CLEANUP_S = 30.0
 """Maximum seconds for a build that was interrupted to clean up."""

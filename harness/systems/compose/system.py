@@ -326,16 +326,13 @@ class ComposeSystem(TomlSystem):
             server = _with_commands_of(base, server, steps_down=file.system in known.STEP_DOWN_OPENLY)
         port = assumed.status_ports.get(one.name)
         status = port and (partial(known.STATUS[file.system], port) if file.system in known.STATUS else base.status)
-        skews = file.skew_clock or "skew_clock" not in self._given
         return replace(
             server,
-            command=replace(own.command, clock=base.command.clock, clock_backend=base.command.clock_backend),
+            command=replace(own.command, clock=base.command.clock),
             client_port=assumed.client_ports.get(one.name, 0),
             status=partial(self._status, host, status) if status else None,
             events={**{name: lines for name, lines in base.events.items() if name in assumed.events}, **own.events},
-            unsupported_faults={
-                kind: why for kind, why in own.unsupported_faults.items() if kind != "clock" or not skews
-            },
+            unsupported_faults=own.unsupported_faults,
         )
 
     def _status(

@@ -195,7 +195,7 @@ class Etcd:
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
         argv = ("etcd", *flags, *shlex.split(self._settings.flags))
         exits = join_exits() if host in self._ensemble.joined else ()
-        return Command(argv, directory, f"{directory}/{LOG}", exits=exits, clock_backend="vdso")
+        return Command(argv, directory, f"{directory}/{LOG}", exits=exits)
 
     def _options(self, host: str) -> dict[str, object]:
         node, settings = self._nodes[host], self._settings

@@ -118,7 +118,6 @@ class _Record(msgspec.Struct):
     output: str = ""
     buffered: int = 0
     unreadable: str = ""
-    unskewed: str = ""
     error: str = ""
     line: str = ""
 
@@ -195,9 +194,6 @@ class CandidateLogParser:
             yield UnreadableLine(record.line, NOT_ALONE, WHOLE_LINES)
         elif record.unreadable:
             yield UnreadableLine(record.line, record.unreadable, TOKEN_FORMAT if record.line else "")
-        elif record.unskewed:
-            why = f"its clock cannot be skewed: {record.unskewed}"
-            yield UnreadableLine("", why, "Leave out the kind `clock`. On virtual machines, use `host-clock` instead.")
         elif record.probe in NOT_RUN:
             why = f"its probe cannot be run: {' '.join(record.output.split())}"
             yield UnreadableLine(record.output, why, "Correct [probe] command, or name its program under [programs].")

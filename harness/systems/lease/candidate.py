@@ -13,13 +13,13 @@ from pathlib import Path
 
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Command, Heartbeat, Node, ServerSpec
-from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host, clocks_on_host
+from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host
 from onethrone.harness.systems.toml_system import commands_on_host, images
 from onethrone.harness.systems.toml_system.log import LOG
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
-_PROGRAMS = (candidate_on_host, acts_on_host, clocks_on_host, commands_on_host)
+_PROGRAMS = (candidate_on_host, acts_on_host, commands_on_host)
 _NO_CLIENTS = "a candidate has no clients; aim at store or store-leader, whose clients are the candidates"
 
 
@@ -85,7 +85,6 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
         logs=(LOG,),
         check_log=check_log if spec.log_files else (),
         user="" if spec.container else spec.user,
-        # Whether its clock can be skewed shows only once it runs (`clocks_on_host`).
         unsupported_faults={"cut-clients": _NO_CLIENTS},
         unwrap=acts.unwrap,
         heartbeat=Heartbeat(candidate_on_host.HEARTBEATS, candidate_on_host.FLUSH),

@@ -19,7 +19,6 @@ The reader copies the candidate's lines to `server.log`, except for acts, and lo
     {"exited": 1}                                                       later lines come from what it left behind
     {"probe": 1, "output": "..."}                                       the probe's exit code has changed
     {"f": "ready", "ready": false, "until_ns": 300}                     so has the outcome of `ready`
-    {"unskewed": "why"}                                                 clock faults would not reach it
     {"unreadable": "why", "line": "..."}, {"buffered": 1024, "line": "..."}, {"error": "..."}
 
 The rules:
@@ -40,7 +39,6 @@ import fcntl
 import json
 import os
 import select
-import shlex
 import signal
 import stat
 import sys
@@ -53,11 +51,9 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, NoReturn
 
 if TYPE_CHECKING or __package__:
     from onethrone.harness.systems.lease import acts_on_host as acts
-    from onethrone.harness.systems.lease import clocks_on_host as clocks
     from onethrone.harness.systems.toml_system import commands_on_host as common
 else:
     import acts_on_host as acts
-    import clocks_on_host as clocks
     import commands_on_host as common
 
 HEARTBEATS = "heartbeats"
@@ -161,7 +157,7 @@ class Life:
     def run(self) -> int:
         """The stand-in.  It lets the candidate go only from inside the group, so no signal can miss it."""
         at_ns = int(os.environ.pop("ONETHRONE_STARTED_NS"))
-        tell_reader(started=os.getpid(), at_ns=at_ns, clock=os.environ.get(clocks.FILE_VARIABLE))
+        tell_reader(started=os.getpid(), at_ns=at_ns)
         common.mark_as_helper()
         keeper = fork(self._keep)
         os.close(self._to_stand_in)
@@ -277,8 +273,6 @@ def run(commands: common.Commands) -> int:
         commands.create_files()
         commands.mark_running()
     commands.chown(1)  # a candidate may open /dev/stdout again
-    if clocks.FILE_VARIABLE in os.environ:
-        clocks.prepare(commands.base, commands.chown)
     return Life(commands).run()
 
 
@@ -397,8 +391,6 @@ class Reader:
         self._output: list[bytes] = []
         self._size = os.fstat(1).st_size
         self._unreadable = 0
-        self._unchecked_clock: tuple[int, str] | None = None
-        """The session of a candidate that has libfaketime, and the library's file, until its first act."""
         self._lock = threading.Lock()
         """Held by whichever of the threads uses any of the above."""
         self._started = threading.Event()
@@ -454,12 +446,10 @@ class Reader:
                     self._on_line(*line)
         self._dater.flush()
         self._folder.interrupt()
-        clock = message.pop("clock", None)
         self._record(**message)
         if "started" in message:
             self._dater.start(message["at_ns"])
             self._started.set()
-            self._unchecked_clock = (message["started"], clock) if clock and not self._heartbeat_ns else None
 
     def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
         text = acts.plain(line.decode("utf-8", "replace"))
@@ -548,20 +538,8 @@ class Reader:
     def _heartbeat(self, acted_ns: int) -> None:
         if acted_ns - self._heartbeat_ns >= acts.HEARTBEAT_NS:
             self._heartbeat_ns = acted_ns
-            if self._unchecked_clock is not None:
-                self._check_clock(*self._unchecked_clock)
             self._write()  # first the acts themselves
             os.write(self._heartbeats, b"\n")
-
-    def _check_clock(self, stand_in: int, path: str) -> None:
-        self._unchecked_clock = None
-        container = self._commands.container
-        pids = [pid for pid, _, session in common.living_processes() if session == stand_in]
-        why = clocks.why_not_skewed(container.processes_for_faketime() if container else pids)
-        if not (why or container) and self._commands.output(f"test -r {shlex.quote(path)}", END_S)[0] == 1:
-            why = f"its user cannot read {path}"
-        if why:
-            self._record(unskewed=why)
 
     def _clean_up(self) -> None:
         """Rule 3."""

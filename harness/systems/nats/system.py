@@ -154,7 +154,7 @@ class Nats:
         sids = {self._identity(name): node.sid for name, node in self._nodes.items()}
         return ServerSpec(
             identity=self._identity(host),
-            command=Command(argv, directory, f"{directory}/{LOG}", {"TZ": "UTC"}, clock_backend="vdso"),
+            command=Command(argv, directory, f"{directory}/{LOG}", {"TZ": "UTC"}),
             parser=partial(NatsLog, sids, self._members[host].states if host in self._members else None),
             files={
                 "nats-server": partial(release.program, settings.version),

@@ -155,7 +155,7 @@ class PySyncObj:
         directory = self._nodes[host].directory
         return ServerSpec(
             identity=self._identity(host),
-            command=Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}", clock_backend="vdso"),
+            command=Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}"),
             parser=PySyncObjEvents,
             files={SERVER: partial(release.server, self._settings.version), CONFIG: partial(self._config, host)},
             logs=(CONFIG, OUTPUT, EVENTS),

@@ -61,7 +61,7 @@ STEPS_PROGRAM = "steps_on_host.py"
 STEP_DOWN_S = 15.0
 """Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
 
-NO_CLOCK = "its file does not say `skew_clock = true`, which suits Go programs and event loops (see docs/faults.md)"
+NO_CLOCK = "its file says `skew_clock = false`"
 
 
 def load_class(path: Path) -> type[System]:
@@ -218,9 +218,7 @@ class TomlSystem:
         exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
-            command=Command(
-                argv, directory, f"{directory}/{LOG}", takes_wrappers=True, exits=exits, clock_backend="vdso"
-            ),
+            command=Command(argv, directory, f"{directory}/{LOG}", takes_wrappers=True, exits=exits),
             parser=partial(self._parser, host),
             files={
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,

@@ -266,8 +266,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     lookups: LookupTimes = LookupTimes()
     """How long a server waits for a silent resolver, and remembers answers."""
     standing_leader: bool = True
-    skew_clock: bool = False
     """False if the system elects a leader only for one job, such as a failover."""
+    skew_clock: bool = True
+    """False leaves out the fault `clock`, for a system that relies on correct clocks."""
     survives_power_cut: bool = False
     """True if the servers sync all that they promise.  Seeds then draw `power-cut`, which needs `data_dir`."""
     known_limits: tuple[KnownLimit, ...] = ()

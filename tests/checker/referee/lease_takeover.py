@@ -177,10 +177,10 @@ class Takeover:
                 if not (before and before[-1]["process"] in gray):
                     start = min(self.ready(host, max(begin, latest(case.sorted[first])), first) for host in able)
                     errors = [
-                        FOREVER if size is None else clock_error(size, act["time"] - began)
+                        FOREVER if size is None else clock_error(size, min(act["time"], ended) - began)
                         for act in before[-1:]
                         for hosts, size, (began, ended) in case.clock_faults
-                        if act["process"] in hosts and began <= act["time"] <= ended
+                        if hosts & {act["process"], *case.voters} and began <= act["time"] <= ended + case.lease
                     ]
                     span = (start, end if over is None else min(end, earliest(case.sorted[over])))
                     yield span, bool(gray), case.takeover + min(sum(errors), 2**62), able

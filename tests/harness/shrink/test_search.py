@@ -34,7 +34,7 @@ def case_of(faults: int) -> Case:
 
 
 def stormy(seed: int = 7) -> Case:
-    return Case(storm.draw(seed, 5, capabilities=("nft", "tbf", "frames", "faketime", "netem", "dup")), (seed,), HARSH)
+    return Case(storm.draw(seed, 5, capabilities=("nft", "tbf", "frames", "vdso", "netem", "dup")), (seed,), HARSH)
 
 
 def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:

@@ -296,7 +296,7 @@ def test_wrong_usage_is_one_clear_line(one: Ensemble, arguments: str, says: str)
 def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
     supported = one.ask("n1", "capabilities")
     assert supported["nft"] == ""
-    assert supported["faketime"] == ""
+    assert supported["vdso"] == ""
     assert supported["tbf"] == ""
     assert supported["dup"] == ""
     assert supported["delay-line"] == ""

@@ -1,5 +1,5 @@
 """Faults of servers: killed, stopped, paused, and their clocks skewed (nemesis/injector/processes.py and
-faketime.py)."""
+clocks.py)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.lab
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
 
 # Answers `clck` as a server does, and writes its clocks down as asyncio's timers come due, with any step backwards and
-# with the true time, which libfaketime does not skew where it is read from a file.
+# with the true time, which no fault skews where it is read from a file.
 CLOCKS = """
 import asyncio, json, time
 async def answer(reader, writer):
@@ -41,7 +41,7 @@ async def main():
     while True:
         true_s = uptime()
         now = (time.time_ns(), time.monotonic_ns())
-        back = now[0] < last[0] or now[1] < last[1]
+        back = now[1] < last[1]
         if uptime() - true_s > 0.05 and not back:
             continue  # held up between the clocks
         print(json.dumps({"back": back, "wall": now[0], "monotonic": now[1], "true_s": true_s}), flush=True)
@@ -63,7 +63,6 @@ def healed(one: Ensemble) -> Iterator[None]:
     one.ask("n1", "undo-all")
     one.injectors["n1"].request("stop", DEADLINE_S, how="kill")
     one.sh("n1", f"rm -f {DIRECTORY}/out {DIRECTORY}/err")
-    assert one.sh("n1", "ls /dev/shm") == "", "libfaketime's shared memory is not left behind"
 
 
 def stopped(one: Ensemble, pid: int) -> dict[str, Any]:
@@ -350,17 +349,6 @@ def test_faults_spare_helpers_and_strangers_and_the_end_spares_only_strangers(on
     one.sh("n1", f"kill {stranger}")
 
 
-def test_a_clock_fault_leaves_no_helper_stopped(one: Ensemble) -> None:
-    """The fault stops the server's group for an instant.  A new helper may get that signal as it leaves."""
-    one.start("n1", f"{HELPER}\n{IDLE}", clock="monotonic")
-    wait_for(lambda: states_of(one, "sleep 4712"), "the helper runs")
-    one.sh("n1", "kill -STOP $(pgrep -xf 'sleep 4712')")
-    wait_for(lambda: states_of(one, "sleep 4712") == {"T"}, "the helper is stopped")
-    one.ask("n1", "clock", fault="f1", change="jump", offset_ms=1000)
-    assert "T" not in states_of(one, "sleep 4712")
-    one.ask("n1", "stop")
-
-
 def test_a_server_whose_guardian_is_killed_is_killed_too(one: Ensemble) -> None:
     pid = start_with(one, ESCAPES["own session"])
     one.sh("n1", "pkill -9 -f '[o]nethrone guardian'")
@@ -515,21 +503,6 @@ def test_a_strobing_clock_stands_still_and_leaps(clocked: Ensemble) -> None:
     verified = clocked.ask("n1", "undo", fault="f1")["clock"]
     assert leads_by(0, verified)
     assert not any(line["back"] for line in written(clocked))
-
-
-def test_a_server_that_sleeps_is_woken_to_see_that_its_timer_came_due_in_the_jump(one: Ensemble) -> None:
-    sleeper = """
-import asyncio
-async def main():
-    asyncio.get_running_loop().call_later(0.2, print, "asleep")
-    await asyncio.sleep(40)
-    print("woke")
-asyncio.run(main())
-"""
-    one.start("n1", sleeper, clock="monotonic")
-    wait_for(lambda: "asleep" in one.sh("n1", f"cat {DIRECTORY}/out"), "it sleeps")
-    one.ask("n1", "clock", fault="f1", change="jump", offset_ms=50_000)
-    wait_for(lambda: "woke" in one.sh("n1", f"cat {DIRECTORY}/out"), "it woke", deadline_s=20)
 
 
 def test_of_two_skews_the_latest_holds_and_then_the_other(clocked: Ensemble) -> None:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from onethrone.nemesis.injector import vdso
 from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.uname().machine != "x86_64", reason="the code is for x86-64")]
@@ -47,7 +50,7 @@ while True:
 
 def start(one: Ensemble, mode: str = "monotonic", **more: Any) -> int:
     one.sh("n1", f"rm -f {DIRECTORY}/out")
-    pid = one.start("n1", CLOCKS, clock=mode, clock_backend="vdso", **more)
+    pid = one.start("n1", CLOCKS, clock=mode, **more)
     reading(one, pid)
     return pid
 
@@ -84,14 +87,35 @@ def child_of(one: Ensemble, pid: int) -> int:
     return int(wait_for(lambda: {r["pid"] for r in readings(one)} - {pid}, "the child runs").pop())
 
 
-def test_every_clock_jumps_and_stays_ahead(one: Ensemble) -> None:
+def test_every_clock_jumps_and_only_the_monotonic_one_stays_ahead(one: Ensemble) -> None:
     pid = start(one)
     evidence = one.ask("n1", "clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert (evidence["backend"], evidence["lead_ms"]) == ("vdso", pytest.approx(HOUR_MS, abs=2000))
-    one.ask("n1", "undo", fault="f1")
     line = reading(one, pid)
     assert [lead_s(line, clock) for clock in ("monotonic", "wall", "of_day")] == pytest.approx([3600] * 3, abs=0.5)
     assert lead_s(line, "seconds") == pytest.approx(3600, abs=1.5)
+    one.ask("n1", "undo", fault="f1")
+    line = reading(one, pid)
+    assert [lead_s(line, clock) for clock in ("monotonic", "wall", "of_day")] == pytest.approx([3600, 0, 0], abs=0.5)
+
+
+def test_each_fault_takes_back_its_own_error(one: Ensemble) -> None:
+    pid = start(one)
+    one.ask("n1", "clock", fault="f1", change="skew", rate=10)
+    one.ask("n1", "clock", fault="f2", change="jump", offset_ms=HOUR_MS)
+    wait_for(lambda: lead_s(reading(one, pid), "wall") > 3602, "it gains")
+    one.ask("n1", "undo", fault="f1")
+    assert lead_s(reading(one, pid), "wall") == pytest.approx(3600, abs=0.5)
+
+
+@pytest.mark.compiler
+def test_the_code_is_what_its_source_assembles_to(tmp_path: Path) -> None:
+    script = f"as {Path(vdso.__file__).with_suffix('.s')} -o o && objcopy -O binary -j .text o code && nm -td o"
+    lines = subprocess.check_output(["sh", "-c", script], cwd=tmp_path, text=True).splitlines()
+    symbols = {name: int(value) for value, _, name in map(str.split, lines)}
+    assert (tmp_path / "code").read_bytes().hex() == vdso.CODE.hex()
+    places = {"stubs": vdso.STUBS.start, "timed_wait": vdso.STUBS.stop, "version": -vdso.CODE_AT}
+    assert (vdso.ENTRIES | places).items() <= symbols.items()
 
 
 def test_a_clock_runs_at_the_rate_of_each_fault_and_never_backwards(one: Ensemble) -> None:
@@ -135,7 +159,7 @@ def test_a_supervisor_of_ours_keeps_the_true_time(one: Ensemble) -> None:
 
 
 def test_a_paused_server_stays_paused_while_its_clock_is_skewed(one: Ensemble) -> None:
-    pid = one.start("n1", "import signal; signal.pause()", clock="monotonic", clock_backend="vdso")
+    pid = one.start("n1", "import signal; signal.pause()", clock="monotonic")
     wait_for(lambda: one.state("n1", pid) == "S", "it sleeps")
     one.ask("n1", "pause", fault="f1")
     assert one.ask("n1", "clock", fault="f2", change="freeze")["rate"] == 0

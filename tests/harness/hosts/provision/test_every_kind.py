@@ -261,7 +261,7 @@ def test_hosts_undo_what_a_killed_controller_did_and_clean_removes_its_files(sit
     controller = site.in_mid_run("killed", FULL, 200, *site.options, "--heal-after", str(heal_after_s))
     during = site.seen(IN_FORCE, RUNNING)
     killed = site.kill(controller, "harness[.]cli")
-    for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /", "^faketime_shm"):
+    for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /"):
         assert re.search(trace, during, re.M), during
     disappears("the faults", lambda: site.seen(IN_FORCE), killed, heal_after_s)
     assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)

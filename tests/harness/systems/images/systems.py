@@ -10,7 +10,6 @@ ETCD = """
 ports = [2380]
 detect_s = 2
 boot_s = 60
-skew_clock = true
 survives_power_cut = true
 data_dir = "{data_dir}"
 peers.format = "{host}=http://{dns_name}:2380"

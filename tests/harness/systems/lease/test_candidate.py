@@ -27,7 +27,7 @@ def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, kind
         f"system = './app.toml'\nhosts.make = 'lab:3'\ntime.limit_s = 900\nnemesis.kinds = {kinds}\n"
     )
     plan = load(folder / "plan.toml")
-    faults = run_schedule.draw(plan, system_of(plan), {"nft", "faketime"}).schedule.faults
+    faults = run_schedule.draw(plan, system_of(plan), {"nft", "vdso"}).schedule.faults
     assert any(fault.kind == "clock" for fault in faults) == bool(kinds)
 
 

@@ -267,7 +267,7 @@ def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: En
 
 
 def test_a_clock_fault_skews_the_candidate_but_not_the_dates_of_its_acts(hosts: Ensemble) -> None:
-    """Its token is how many minutes its wall clock has gained.  libfaketime must break neither way of waiting."""
+    """Its token is how many minutes its wall clock has gained.  The skew must break neither way of waiting."""
     script = """import threading, time
 lead = time.time() - time.monotonic()
 while 1:
@@ -283,30 +283,6 @@ while 1:
     run.end()
     assert (run.ops()[-1].at.host_ns or 0) - earliest_ns(run.ops()[0]) < 120_000 * MS
     assert run.unreadable() == []
-    assert hosts.sh("n1", "ls -A /dev/shm") == ""
-
-
-def test_a_go_program_gets_the_skew_without_the_library(hosts: Ensemble) -> None:
-    """A shell with Go's mark stands in for one.  Its token is how far its wall clock is ahead, in ten minutes."""
-    loop = "t=$EPOCHSECONDS; while :; do echo ACT $(((EPOCHSECONDS - t) / 600)); read -t 0.02 <> <(:); done"
-    start = f"cp /bin/bash app; printf '\\377 Go buildinf:' >> app; env -u LD_PRELOAD ./app -c '{loop}'"
-    hosts.sh("n1", f"chmod 755 {DIRECTORY}")
-    run = Running(hosts, start, skewed=True)
-    run.await_acts()
-    assert hosts.ask("n1", "clock", fault="f1", change="jump", offset_ms=1_200_000)["backend"] == "vdso"
-    wait_for(lambda: run.ops()[-1].fields["token"] == 2, "it sees the jump")
-    hosts.ask("n1", "undo", fault="f1")
-    wait_for(lambda: run.ops()[-1].fields["token"] == 0, "its clock is right again")
-    assert run.unreadable() == []
-
-
-def test_a_clock_that_a_skew_would_not_reach_is_refused(hosts: Ensemble) -> None:
-    run = Running(hosts, f"(env -u LD_PRELOAD sleep 4712) & {AWAIT_GO}; {ACTS}", skewed=True)
-    wait_for(lambda: run.pids("^sleep 4712"), "the program runs")
-    run.go()
-    (problem,) = wait_for(run.unreadable, "the refusal")
-    assert "sleep has not loaded libfaketime" in problem.why
-    assert problem.remedy
 
 
 @pytest.mark.parametrize("victim", ["injector", "reader"])
