@@ -815,6 +815,20 @@ def test_the_clock_runs_only_while_a_candidate_can_take_over(effects: Any, expec
     assert judge(story) == expected
 
 
+@pytest.mark.parametrize(("host", "until", "at", "expected"), [
+    ("n1", 11, 40, "valid"),
+    ("n1", 9.5, 40, "valid"),
+    ("n1", 11, 60, "no-takeover"),
+    ("n4", 11, 40, "no-takeover"),
+])  # fmt: skip
+def test_a_lease_outlasts_its_holder_by_what_the_stores_clock_went_back(
+    host: str, until: float, at: float, expected: str, judge: Judge
+) -> None:
+    story = dead_leader(at)
+    story.effect("clock", [{"clock": [host]}], 5, until, size={"delay_s": 20})
+    assert judge(story) == expected
+
+
 EVERY_LINK = [{"degraded": {"n1": ["n2", "n3", "n4"]}}]
 
 

@@ -139,6 +139,10 @@ def test_silence_accuses_no_server_whose_host_could_not_reach_the_others(tmp_pat
     assert HINDERED["n1"] in verdict.reasons
     assert any(f"not counted as a violation, because {HINDERED['n1']}" in reason for reason in verdict.reasons)
     assert nobody_leads(hindered={"n9": "it is not one of the servers"}).broken == ["convergence"]
+    disturbed = nobody_leads(disturbed={"n1": "our clock made it hang"})
+    assert (disturbed.valid, disturbed.broken) == ("unknown", [])
+    left_out = nobody_leads(impossible_faults={"clock": "it is static"})
+    assert (left_out.untestable.faults, left_out.broken) == ({"clock": "it is static"}, ["convergence"])
 
 
 def test_what_a_server_says_of_itself_accuses_it_also_where_its_host_was_hindered(tmp_path: Path) -> None:

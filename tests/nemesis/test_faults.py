@@ -54,19 +54,10 @@ def test_a_paused_server_is_paused() -> None:
     assert fault("pause", targets="followers").effects == [{"paused": ["n1", "n3"]}]
 
 
-@pytest.mark.parametrize(
-    ("params", "ordinarily"),
-    [
-        ({"change": "jump", "offset_ms": 500}, True),
-        ({"change": "skew", "rate": 0.5}, False),
-        ({"change": "strobe", "period_ms": 100}, False),
-        ({"change": "freeze"}, False),
-    ],
-)
-def test_only_a_clock_that_jumped_runs_ordinarily(params: dict[str, Any], ordinarily: bool) -> None:
-    resolved = fault("clock", **params)
+def test_a_clock_that_jumped_is_wrong_until_the_fault_ends() -> None:
+    resolved = fault("clock", change="jump", offset_ms=500)
     assert resolved.effects == [{"clock": ["n2"]}]
-    assert resolved.value("start")["runs_ordinarily"] is ordinarily
+    assert "runs_ordinarily" not in resolved.value("start")
 
 
 def test_what_is_over_takes_nothing() -> None:

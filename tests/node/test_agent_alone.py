@@ -19,9 +19,10 @@ import pytest
 from onethrone.harness.common.pyz import build
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
-from onethrone.nemesis.injector import capabilities, linux
+from onethrone.nemesis.injector import linux, vdso
 from tests.support.addresses import network
 from tests.support.four_letter_words import four_letter_word
+from tests.support.injectors import wait_for
 
 DEADLINE_S = 90.0
 
@@ -70,32 +71,19 @@ def events(path: Path) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rate", ["+1d", "+0 x0.5", "2001-02-03 04:05:06"], ids=["jumped", "slow", "frozen"])
-def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one: One, rate: str) -> None:
-    """libfaketime skews what the server believes, and not what its events file says."""
-    library = capabilities.faketime_library()
-    assert library is not None
-    environment = {**os.environ, "LD_PRELOAD": library, "FAKETIME": rate}
-    path = one.folder / "events"
-    before = time.monotonic_ns()
-    process = subprocess.Popen([*one.command, "--events", str(path)], env=environment, stderr=subprocess.DEVNULL)
-    try:
-        end = time.monotonic() + DEADLINE_S
-        while not (path.exists() and path.read_text().count("\n") >= 2):
-            assert time.monotonic() < end
-            time.sleep(0.05)
-        if rate != "2001-02-03 04:05:06":
-            while not (answer := one.ask("clck")):
-                assert time.monotonic() < end
-                time.sleep(0.05)
-            skewed = json.loads(answer)["wall_ns"] - time.time_ns()
-            assert skewed > 80_000e9 if rate == "+1d" else skewed < 0
-        times = [event["host_time"] for event in events(path)]
-        assert before < times[0] <= times[-1] < time.monotonic_ns()
-    finally:
-        process.kill()
-        process.wait(DEADLINE_S)
-        linux.remove_shared_memory(process.pid)
+def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_skewed(one: One) -> None:
+    """A fault skews what the server believes, and not what its events file says."""
+    path, day_ns = one.folder / "events", 86_400 * 10**9
+    with subprocess.Popen([*one.command, "--events", str(path)], stderr=subprocess.DEVNULL) as process:
+        try:
+            one.wait_until_it_serves()
+            skewed = vdso.SkewedProcess(linux.read_process(process.pid).identity, wall_only=False)
+            wait_for(lambda: skewed.apply(vdso.Skew(lead=day_ns), install=True), "its clock is skewed")
+            assert json.loads(one.ask("clck"))["monotonic_ns"] > time.monotonic_ns() + day_ns / 2
+            before = time.monotonic_ns()
+        finally:
+            process.terminate()
+    assert before < events(path)[-1]["host_time"] < time.monotonic_ns()
 
 
 def test_a_cut_line_of_the_events_file_is_removed_at_the_next_start(one: One) -> None:

@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.nemesis.injector import capabilities
 from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, replay
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
 from onethrone.node.config import OBSERVER, Config, Member
@@ -129,19 +128,12 @@ def test_a_server_replays_after_a_power_cut_though_the_journal_lost_its_end(tmp_
     assert same(journaled.path)[0] == 2
 
 
-@pytest.mark.parametrize("preloaded", [False, True], ids=["as it is", "under libfaketime"])
-def test_whether_the_host_has_booted_since_is_seen_under_libfaketime_too(preloaded: bool, tmp_path: Path) -> None:
-    """Which counts the monotonic clock from 1970."""
+def test_a_journal_from_before_the_hosts_boot_is_not_continued(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     JournaledServer(path).serve()
     os.utime(path, (1, 1))
-    library = capabilities.faketime_library() if preloaded else ""
     program = f"from onethrone.node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
-    environment = os.environ | {"LD_PRELOAD": library or "", "FAKETIME": "+0s"}
-    output = subprocess.run(
-        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True
-    )
-    assert output.stdout == "True\n"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "True\n"
 
 
 def test_a_server_that_crashed_after_any_disk_write_replays(tmp_path: Path) -> None:

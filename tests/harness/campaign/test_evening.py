@@ -83,22 +83,22 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
 
 
-@pytest.mark.parametrize(("system", "is_left_out"), [("etcd", True), ("zookeeper", False)])
-def test_hosts_without_the_clock_back_end_of_a_system_cost_only_its_campaign_that_kind(
-    capsys: Capture, monkeypatch: pytest.MonkeyPatch, system: str, is_left_out: bool
+@pytest.mark.parametrize("why", ["it is an arm64", ""])
+def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_kind(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
-    hosts = SimpleNamespace(capabilities={"n1": {"faketime": "", "vdso": "it is an arm64"}})
+    hosts = SimpleNamespace(capabilities={"n1": {"vdso": why}})
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
-    _, _, err = command(capsys, "campaign", "--system", system, "--hosts", "lab:3", "--for", "8h")
-    assert ("n1 cannot do clock" in err) is is_left_out
+    _, _, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "8h")
+    assert ("n1 cannot do clock" in err) is bool(why)
 
 
 @pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
 def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
-    _, out, _ = command(capsys, "run", "--system", "mongodb", "--hosts", "lab:3", "--dry-run", *kinds)
-    assert ("The run cannot test the fault clock: " in out) is is_named
+    _, out, _ = command(capsys, "run", "--system", "consul", "--hosts", "lab:3", "--dry-run", *kinds)
+    assert ("The run cannot test the fault step-down: " in out) is is_named
     assert "The run cannot test the promises " in out
 
 
@@ -106,7 +106,7 @@ def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Ca
     Path("thing.toml").write_text(THING)
     (thing,) = dry_run(capsys, "--system", "thing.toml")["targets"]
     assert "kill" in thing["fault_sets"]["all"]
-    assert {"clock", "step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
+    assert {"step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
     assert thing["judged"] == ["unique-leader", "no-crash"]
     assert thing["unjudged"]["durability"] == "thing does not claim it"
     assert thing["unjudged"]["epochs"] == "a system file cannot provide the data for it"

@@ -119,7 +119,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
-        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'mongodb'\nfault_sets = ['x']", "skew_clock"),
+        ("fault_sets.x = ['step-down']\n[[targets]]\nsystem = 'consul'\nfault_sets = ['x']", "step-down"),
         (
             "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]",
             "b would never run",

@@ -21,8 +21,7 @@ FINE, NO_TOOLS, NO_PYTHON, STUNTED, NO_SUDO, SUDO, GONE = "n1", "n2", "n3", "n4"
 
 SPOIL = {
     # What is on the machine is mounted over: to the host it is as if it were not there, or broken.
-    NO_TOOLS: "mount --bind /bin/false /usr/sbin/nft; "
-    "for lib in /usr/lib/*/faketime/libfaketime.so.1; do mount --bind /dev/null $lib; done",
+    NO_TOOLS: "mount --bind /bin/false /usr/sbin/nft",
     NO_PYTHON: "mount --bind /bin/false $(readlink -f /usr/bin/python3)",
     STUNTED: "sed -i '1i MaxSessions 3' /etc/ssh/sshd_config; mount -t tmpfs -o size=100M none /var/lib/onethrone",
     NO_SUDO: "echo 'someone:x:4242:4242::/tmp:/bin/sh' >> /etc/passwd",
@@ -60,7 +59,7 @@ def whats(report: HostReport, level: str) -> str:
 def test_a_fine_host_is_usable_and_its_capabilities_are_known(reports: dict[str, HostReport]) -> None:
     report = reports[FINE]
     assert report.usable
-    assert report.capabilities["nft"] == report.capabilities["faketime"] == report.capabilities["tbf"] == ""
+    assert report.capabilities["nft"] == report.capabilities["vdso"] == report.capabilities["tbf"] == ""
     assert "root" in whats(report, "fine")
     assert report.facts["python"] in whats(report, "fine")
 
@@ -88,10 +87,8 @@ def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: 
     report = reports[NO_TOOLS]
     assert report.usable
     assert report.capabilities["nft"] != ""
-    assert "moved the clock by" in report.capabilities["faketime"]
     lacking = whats(report, "lacking")
     assert "partition" in lacking
-    assert "clock" in lacking
     assert all(finding.remedy for finding in report.findings if finding.level != "fine")
 
 

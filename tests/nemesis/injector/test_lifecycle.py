@@ -253,12 +253,13 @@ def survive_garbage(hosts: Ensemble) -> None:
     process.close()
 
 
-def test_a_full_disk_is_said_and_healed_when_there_is_room(one: Ensemble) -> None:
+def test_faults_begin_and_end_on_a_full_disk(one: Ensemble) -> None:
     one.start("n1", IDLE, clock="monotonic")
     one.sh("n1", f"mount -t tmpfs -o size=64k none {DIRECTORY} 2>/dev/null; true")
     one.sh("n1", f"head -c 1M /dev/zero > {DIRECTORY}/full 2>/dev/null; true")
     try:
-        assert "No space left" in one.refused("n1", "clock", fault="f1", change="freeze")
+        assert one.ask("n1", "clock", fault="f1", change="freeze")["rate"] == 0
+        one.ask("n1", "undo", fault="f1")
         one.ask("n1", "net", fault="f2", links=DROP)
         assert one.table("n1")
         assert one.ask("n1", "undo", fault="f2")["rules"] == 0

@@ -518,7 +518,7 @@ def test_a_skew_holds_over_a_restart_of_the_server(clocked: Ensemble) -> None:
     clocked.ask("n1", "clock", fault="f1", change="skew", rate=3.0)
     clocked.ask("n1", "kill", fault="f2")
     clocked.ask("n1", "undo", fault="f2")
-    assert 2.2 < rate(clocked) < 3.8
+    wait_for(lambda: 2.2 < rate(clocked) < 3.8, "the new process has caught up with the skew")
 
 
 def test_a_wall_clock_alone_may_jump_back_and_leaves_the_monotonic_one(one: Ensemble) -> None:

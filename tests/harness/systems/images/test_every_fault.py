@@ -134,7 +134,7 @@ def test_a_power_cut_takes_from_the_layer_what_was_not_synced(flags: str, loses:
     assert bool(run.violations) is loses, run.summary
 
 
-def test_libfaketime_reaches_a_jvm_whose_entrypoint_changes_its_user(
+def test_a_clock_fault_reaches_a_jvm_whose_entrypoint_changes_its_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kill makes the other servers log while their clocks are a day ahead."""
@@ -143,7 +143,7 @@ def test_libfaketime_reaches_a_jvm_whose_entrypoint_changes_its_user(
     with images.registry() as served:
         monkeypatch.setenv("ZOOKEEPER_IMAGE", served.push(images.zookeeper()))
         run = onethrone.run(ROOT / "examples/compose/zookeeper/compose.yaml", schedule=path, results=tmp_path)
-    assert evidence(run.folder, "clock")["backend"] == "faketime"
+    assert evidence(run.folder, "clock")["backend"] == "vdso"
     for log in [next(run.folder.glob(f"**/{host}/server.log")) for host in ("n1", "n2", "n3")]:
         assert len(set(re.findall(r"^\d{4}-\d\d-\d\d", log.read_text(), re.MULTILINE))) >= 2
     assert run.violations == []
@@ -166,9 +166,9 @@ done
 """
 
 
-@pytest.mark.parametrize("backend", ["faketime", "vdso"])
-def test_a_clock_fault_reaches_a_candidate_whatever_its_libc(backend: str, tmp_path: Path) -> None:
-    if backend == "faketime":
+@pytest.mark.parametrize("is_static", [False, True])
+def test_a_clock_fault_reaches_a_candidate_or_is_left_out_by_name(is_static: bool, tmp_path: Path) -> None:
+    if not is_static:
         image = images.python().derive("watcher", {"/watch": WATCHER}, Entrypoint=["/watch"], User="app")
     else:
         image = images.Image("watcher", [images.installed("/bin/busybox")])
@@ -179,8 +179,8 @@ def test_a_clock_fault_reaches_a_candidate_whatever_its_libc(backend: str, tmp_p
     )
     [log] = run.folder.glob("**/n1/server.log")
     leads_s = [int(line.split()[1]) for line in log.read_text().splitlines() if line.startswith("ahead")]
-    assert evidence(run.folder, "clock")["backend"] == backend
-    assert max(leads_s) - leads_s[0] >= 499
+    assert ("Could not be tested: the fault clock" in run.summary) is is_static
+    assert (max(leads_s) - leads_s[0] >= 499) is not is_static
 
 
 ELECTOR = """#!/usr/bin/python3
