@@ -37,7 +37,7 @@ SCRIPT_PROGRAMS = {"sh", "ash", "dash", "bash", "zsh", "busybox", "sleep"}
 
 
 class FakeClock:
-    """One server's clock.  `on_unsupported` gets the reason whenever a program is left out."""
+    """One server's clock.  `on_unsupported` gets the reason when a program is left out."""
 
     def __init__(self, mode: str, on_unsupported: Callable[[str], None]) -> None:
         self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
@@ -48,13 +48,16 @@ class FakeClock:
         self._errors_ns: dict[str, int] = {}
         """By fault, at `skew.since`."""
         self._on_unsupported = on_unsupported
+        self._why_left_out = ""
+        """The latest reason, which also holds while the server is down."""
 
     def set(self, fault_id: str, change: dict[str, Any], processes: Sequence[linux.Process]) -> None:
         """Begin a fault of a server with these processes.  Raises Refused."""
         check_change(change, self.mode)
-        if why := _why_unsupported(processes, self.mode == "wall"):
-            self._on_unsupported(why)
+        if why := _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out:
+            self._leave_out(why)
             raise Unsupported("left out, because " + why)
+        self._why_left_out = ""
         with self._changing():
             self.faults[fault_id] = change
             self._errors_ns[fault_id] = round(change["offset_ms"] * 1e6) if change["change"] == "jump" else 0
@@ -87,8 +90,13 @@ class FakeClock:
                 missed += [] if skewed.apply(self.skew, install=bool(self.faults)) else [process.pid]
             except Unsupported as error:
                 if process.identity in known and not _only_supervises(process, processes):
-                    self._on_unsupported(str(error))
+                    self._leave_out(str(error))
         return missed
+
+    def _leave_out(self, why: str) -> None:
+        if not self._why_left_out:
+            self._on_unsupported(why)
+        self._why_left_out = why
 
     def _in_force(self) -> str:
         """The fault that sets the rate; empty if there is none."""

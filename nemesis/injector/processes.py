@@ -107,8 +107,7 @@ class ServerProcess:
         self.health = Health(definition, notify) if definition.get("health") else None
         self._container = Container(definition.get("container"))
         mode = definition.get("clock")
-        self.clock = clocks.FakeClock(mode, self._on_unskewable) if mode else None
-        self._unskewable: set[str] = set()
+        self.clock = clocks.FakeClock(mode, lambda why: notify("unsupported", kind="clock", why=why)) if mode else None
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
 
@@ -203,11 +202,6 @@ class ServerProcess:
     def spread_skew(self) -> list[int]:
         """Give each process the skew of the clock.  Returns those to try again."""
         return self.clock.spread(self.own_members()) if self.clock else []
-
-    def _on_unskewable(self, why: str) -> None:
-        if why not in self._unskewable:
-            self._unskewable.add(why)
-            self._notify("unsupported", kind="clock", why=why)
 
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""

@@ -139,8 +139,6 @@ def test_silence_accuses_no_server_whose_host_could_not_reach_the_others(tmp_pat
     assert HINDERED["n1"] in verdict.reasons
     assert any(f"not counted as a violation, because {HINDERED['n1']}" in reason for reason in verdict.reasons)
     assert nobody_leads(hindered={"n9": "it is not one of the servers"}).broken == ["convergence"]
-    disturbed = nobody_leads(disturbed={"n1": "our clock made it hang"})
-    assert (disturbed.valid, disturbed.broken) == ("unknown", [])
     left_out = nobody_leads(impossible_faults={"clock": "it is static"})
     assert (left_out.untestable.faults, left_out.broken) == ({"clock": "it is static"}, ["convergence"])
 
@@ -151,6 +149,17 @@ def test_what_a_server_says_of_itself_accuses_it_also_where_its_host_was_hindere
     story.entries = [entry for entry in story.entries if entry[2].f != "end"]
     story.end(at=9.0, hindered=HINDERED)
     assert "unique-leader" in story.check(tmp_path).broken
+
+
+@pytest.mark.parametrize("has_two_leaders", [False, True])
+def test_a_run_that_our_instruments_disturbed_is_unknown(tmp_path: Path, has_two_leaders: bool) -> None:
+    story = good()
+    if has_two_leaders:
+        story.lead("n1", 2, at=4.5)
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
+    story.end(at=9.0, disturbed={"n1": "our clock made it hang"})
+    verdict = story.check(tmp_path)
+    assert (verdict.valid, verdict.broken) == ("unknown", [])
 
 
 def test_a_run_whose_hosts_were_hindered_is_not_valid(tmp_path: Path) -> None:

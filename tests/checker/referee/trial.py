@@ -79,7 +79,7 @@ def is_incomplete(run: Case) -> bool:
         or run.end is None
         or run.end.get("complete", True) is False
         or bool(run.events_missing)
-        or bool(run.hindered)
+        or bool(run.hindered or run.end.get("disturbed"))
         or run.lines_missing
         or bool(run.late)
     )
@@ -111,6 +111,8 @@ class Trial:
         judged = {
             name: verdict for name, verdict in by_promise.items() if name not in unjudged and verdict != NOT_JUDGED
         }
+        if (self.run.end or {}).get("disturbed"):
+            judged |= {name: UNKNOWN for name, verdict in judged.items() if verdict in (INVALID, DAMAGE_OR_BUG)}
         if INVALID in judged.values():
             judged["verdict"] = INVALID
         elif DAMAGE_OR_BUG in judged.values():

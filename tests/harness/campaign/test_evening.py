@@ -48,8 +48,8 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
     assert "and many cannot: dns, new-address\n" in out
-    _, out, _ = command(capsys, "campaign", "--system", "mongodb", "--for", "1h", "--dry-run")
-    assert "without clock: " in out
+    _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run")
+    assert "without step-down: " in out
     assert "and many cannot" not in out
     assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
     assert not list(Path().iterdir())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,9 @@ from tests.toys.claimant import ClaimantSettings
 
 
 def write(tmp_path: Path, text: str) -> Path:
+    if "unskewed.toml" in text:
+        mongodb = files("onethrone.harness.systems").joinpath("catalog/mongodb.toml").read_text()
+        (tmp_path / "unskewed.toml").write_text(f"skew_clock = false\n{mongodb}")
     path = tmp_path / "night.toml"
     path.write_text(text, encoding="utf-8")
     return path
@@ -119,7 +123,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
-        ("fault_sets.x = ['step-down']\n[[targets]]\nsystem = 'consul'\nfault_sets = ['x']", "step-down"),
+        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'unskewed.toml'\nfault_sets = ['x']", "skew_clock"),
         (
             "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]",
             "b would never run",
@@ -226,13 +230,13 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
 
 
 def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(tmp_path: Path) -> None:
-    plan = load(write(tmp_path, "targets = [{system = 'mongodb'}]"))
+    plan = load(write(tmp_path, "targets = [{system = 'unskewed.toml'}]"))
     assert plan.targets[0].fault_sets == ("all", "crashes", "network", "members")
 
 
 def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
     text = "hosts.unsupported_faults = ['rate']\nfault_sets.mine = ['clock', 'rate', 'kill']\n"
-    plan = load(write(tmp_path, text + "targets = [{system = 'mongodb'}, {system = 'zookeeper'}]"))
+    plan = load(write(tmp_path, text + "targets = [{system = 'unskewed.toml'}, {system = 'zookeeper'}]"))
     kinds = [run_plan(plan, hosts_of(plan, "lab:5"), target, "mine", 0, "x").nemesis.kinds for target in plan.targets]
     assert kinds == [("kill",), ("clock", "kill")]
 

@@ -110,6 +110,8 @@ def test_a_static_program_is_left_out_and_untouched(one: Ensemble, tmp_path: Pat
     assert "app is linked statically" in one.refused("n1", "clock", fault="f1", **JUMP)
     assert wait_for(lambda: one.seen.named("n1", "unsupported"), "the run learns of it")[-1]["kind"] == "clock"
     assert_waits(one, ways)
+    one.ask("n1", "kill", fault="f2")
+    assert "app is linked statically" in one.refused("n1", "clock", fault="f3", **JUMP)
 
 
 @compiler
