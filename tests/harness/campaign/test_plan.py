@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from importlib.resources import files
 from pathlib import Path
 
@@ -31,8 +32,8 @@ from tests.toys.claimant import ClaimantSettings
 
 def write(tmp_path: Path, text: str) -> Path:
     if "unskewed.toml" in text:
-        mongodb = files("onethrone.harness.systems").joinpath("catalog/mongodb.toml").read_text()
-        (tmp_path / "unskewed.toml").write_text(f"skew_clock = false\n{mongodb}")
+        shutil.copytree(str(files("onethrone.harness.systems") / "catalog"), tmp_path, dirs_exist_ok=True)
+        (tmp_path / "unskewed.toml").write_text("skew_clock = false\n" + (tmp_path / "mongodb.toml").read_text())
     path = tmp_path / "night.toml"
     path.write_text(text, encoding="utf-8")
     return path
