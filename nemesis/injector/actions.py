@@ -380,7 +380,7 @@ class ClockAction(Action):
         while True:
             if missed := (yield from _spread_skew(server)):
                 return {"skewed_when_resumed": missed}
-            proc, skew = server.proc, clock.skew
+            proc, faults = server.proc, list(clock.faults)
             skewed = next((process for process, own in clock.processes.items() if own.is_skewed), None)
             if proc is None or skewed is None:
                 return {"pid": None, "down": True}
@@ -396,8 +396,8 @@ class ClockAction(Action):
                     raise Refused("no process of the server lives long enough to have its clock read") from None
                 continue
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
-            unchanged = clock.skew == skew and server.proc == proc
-            if unchanged or clock.strobe_ms() is not None or time.monotonic() > until:
+            unchanged = list(clock.faults) == faults and server.proc == proc
+            if unchanged or time.monotonic() > until:
                 return {"pid": proc.pid, **clocks.verify_readings(readings, clock, source)}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
