@@ -6,7 +6,7 @@ deadline in each function of the C library that takes one.
 
 The rules:
 
-1.  A program can be skewed if it loads glibc or musl, or if it is in Go, whose runtime waits only for lengths of time.
+1.  A program can be skewed if it loads musl or glibc 2.27 or later, or is in Go, which waits for lengths of time.
 2.  It cannot if it is seen to give the kernel a deadline by a system call of its own.
 3.  A converted deadline has MARK behind it.  So /proc shows any wait that escapes the conversion later.
 """
@@ -23,9 +23,9 @@ from typing import NamedTuple
 
 from onethrone.nemesis.injector.process_memory import AT_BASE, AT_PHDR, Memory
 
-SPURIOUS, IF_ABSTIME, TIMER, SYSCALL = 0x08, 0x10, 0x20, 0x40
+SPURIOUS, IF_ABSTIME, TIMER, SYSCALL, IF_WALL = 0x08, 0x10, 0x20, 0x40, 0x80
 """Flags of a function: it may wake up for no reason; it has a deadline only if the argument before says TIMER_ABSTIME;
-it sets a timer; it is syscall(2)."""
+it sets a timer; it is syscall(2); it turns a monotonic deadline into a length of time by itself."""
 MARK = 0x656E6F31
 ETIMEDOUT, THRD_TIMEDOUT, NEVER = 110, 4, 1
 
@@ -52,6 +52,7 @@ OF_GLIBC = {
     "cnd_timedwait": (2 | SPURIOUS, THRD_TIMEDOUT),
     "mtx_timedlock": (1, THRD_TIMEDOUT),
 }
+OF_GLIBC_BEFORE_2_30 = {**OF_GLIBC, "pthread_cond_timedwait": (2 | SPURIOUS | IF_WALL, ETIMEDOUT)}
 
 GO_MAGIC = b"\xff Go buildinf:"
 _C_LIBRARY = re.compile(r"/(libc|libpthread|librt|(ld-|libc\.)musl-x86_64)(-[\d.]+)?\.so[^/]*$")
@@ -81,9 +82,9 @@ def functions(memory: Memory) -> dict[int, tuple[int, int]]:
     """By address, the entry of each function that takes a deadline.  Raises ProcessLookupError while they load."""
     entries = {}
     for path, start in c_libraries(memory).items():
-        exported = list(memory.functions(start))
-        table = OF_MUSL if re.search(r"musl[^/]*$|/libc\.so$", path) else OF_GLIBC
-        entries.update({one.address: table[one.name] for one in exported if one.name in table})
+        table = OF_GLIBC_BEFORE_2_30 if _is_glibc_before(30, path) else OF_GLIBC
+        table = OF_MUSL if re.search(r"musl[^/]*$|/libc\.so$", path) else table
+        entries.update({one.address: table[one.name] for one in memory.functions(start) if one.name in table})
     if not entries and not _is_go(memory):
         raise ProcessLookupError(memory.pid)
     return entries
@@ -94,6 +95,8 @@ def why_unsupported(memory: Memory, wall_only: bool) -> str:
     is_go = _is_go(memory)
     if not is_go and not memory.auxiliary(AT_BASE):
         return "is linked statically, so its timed waits would not follow a skewed clock"
+    if any(_is_glibc_before(27, path) for path in c_libraries(memory)):
+        return "uses a glibc older than 2.27, whose timed waits may not follow a skewed clock"
     waits = [wait for wait in unconverted(memory) if wait.is_on_wall_clock or not wall_only]
     is_direct = any(not _C_LIBRARY.search(memory.path_at(wait.caller)) for wait in waits)
     if is_direct or (is_go and _has_absolute_timer(memory.pid)):
@@ -130,6 +133,12 @@ def unconverted(memory: Memory) -> Iterator[Wait]:
             seconds, nanoseconds, mark = struct.unpack("<3Q", memory.read(address, 24))
             if mark != MARK and 0 < seconds <= 1 << 32 and nanoseconds < 10**9:
                 yield Wait(thread, seconds * 10**9 + nanoseconds, call[-1])
+
+
+def _is_glibc_before(minor: int, path: str) -> bool:
+    """Until 2.33, the version is in the name of each file."""
+    version = re.search(r"-2\.(\d+)\.so", path)
+    return version is not None and int(version[1]) < minor
 
 
 def _has_absolute_timer(pid: int) -> bool:

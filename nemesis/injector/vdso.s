@@ -1,7 +1,7 @@
 # The source of CODE in vdso.py, which has the model.  tests/nemesis/injector/test_vdso.py compares the two.
         .intel_syntax noprefix
         .set WAITS_MAX, 24
-        .set SPURIOUS, 0x08; .set IF_ABSTIME, 0x10; .set TIMER, 0x20; .set SYSCALL, 0x40   # as in timed_waits.py
+        .set SPURIOUS, 0x08; .set IF_ABSTIME, 0x10; .set TIMER, 0x20; .set SYSCALL, 0x40; .set IF_WALL, 0x80   # see timed_waits.py
         .set BILLION, 1000000000
         .set waits, start - 8 * WAITS_MAX   # each: the function (6 bytes), its flags, its result on a timeout
         .set rows, waits - 8 * 24           # each: since, base, rate
@@ -70,7 +70,8 @@ unchanged:
 1:      mov rdx, [rsi]; lea rcx, [rdx-1]; shr rcx, 32; jnz unchanged    # it disarms, or means "never"
         mov ecx, BILLION; cmp [rsi+8], rcx; jae unchanged
         xor edi, edi; cmp edx, ecx; setb dil                        # only a wall clock counts over 31 years
-        and al, IF_ABSTIME | TIMER; cmp al, IF_ABSTIME; jne 1f
+        jae 1f; test al, IF_WALL; jnz unchanged
+1:      and al, IF_ABSTIME | TIMER; cmp al, IF_ABSTIME; jne 1f
         mov edi, [r8-16]; cmp edi, 8; jae unchanged                 # a sleep names its clock
 1:      push rdi; imul rdx, rcx; add rdx, [rsi+8]; push rdx
         push 0x656e6f31; push rax; push rax                         # MARK, behind the COPY of the deadline
