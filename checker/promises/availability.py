@@ -149,6 +149,8 @@ class Recovery:
         self.since = since
         self.until = FOREVER
         self.window: ServingWindow | None = None
+        self.previous: ServingWindow | None = None
+        """The window with a majority before that, in the same phase."""
         self.gap: Gap | None = None
         """The gap with which it ended, if it did."""
         self.served = False
@@ -209,8 +211,8 @@ class Availability:
             situations.append(Situation(cluster.now, servers if len(situations) < CHANGES_MAX else 0, faults))
         if cluster.health.gray_majority is not None or cluster.health.conditions.lingering:
             window.gray |= cluster.gray_faults()
-        if self._recovery is not None:
-            self._recovery.window = window
+        if self._recovery is not None and self._recovery.window is not window:
+            self._recovery.previous, self._recovery.window = self._recovery.window, window
 
     def _note_fault(self, op: Op, value: FaultOp) -> None:
         if (op.type, value.step) in (("ok", "stop"), ("fail", "start")):
@@ -321,6 +323,8 @@ class Availability:
         if not writes.served(since, stop):
             recovery.gap = Gap(window, since, stop)
             recovery.served = writes.served(max(start, min(since, recovery.since)), stop)
+            if (previous := recovery.previous) is not None and _is_same_majority(previous, window):
+                recovery.served |= writes.served(max(previous.since, recovery.since, stop - self.recent_ns), stop)
         return recovery.gap
 
     def _hosts(self, gap: Gap) -> list[str]:
@@ -407,6 +411,12 @@ class Availability:
             if gap is not None and (failed or not recovery.served):
                 message = f"{RECOVERY_NAMES[phase]} did not end with an acknowledged write{gap.describe_error()}"
                 yield Reason("no-recovery", message), self._must_try or failed
+
+
+def _is_same_majority(one: ServingWindow, other: ServingWindow) -> bool:
+    """Whether only a removed server came or went.  It may do that in the last instant of a phase."""
+    lingers = any(window.conditions is not None and window.conditions.lingering for window in (one, other))
+    return lingers and one.connected == other.connected
 
 
 def _outages(convergence: Convergence) -> tuple[list[Excuse], list[Excuse]]:

@@ -225,6 +225,14 @@ class Service:
             return "served"
         if self.failures(window, (since, stop)):
             return "failed"
+        for before in windows[-2:-1]:
+            lately = max(before.time[0], self.greatest[first], stop - max(self.timeout, 2 * 10**9))
+            if (
+                before.members == window.members
+                and (before.lingering or window.lingering)
+                and self.served(lately, stop)
+            ):
+                return "served"
         return "served" if self.served(max(start, min(since, self.greatest[first])), stop) else "untried"
 
 
