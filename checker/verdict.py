@@ -87,6 +87,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """What the verdict is about, in the user's own names."""
     failovers: int | None = None
     """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
+    kept_unsynced: dict[str, str] = {}
+    """The files in which a power cut may have left unsynced data, each with the reason."""
 
     @property
     def election(self) -> ElectionKind:
@@ -491,4 +493,5 @@ def build_verdict(
         fast_misses=fast_misses,
         subject=run.subject,
         failovers=failover_count,
+        kept_unsynced=facts.kept,
     )

@@ -199,6 +199,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
     damage: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one.  Earlier versions lack it."""
+    kept_unsynced: RunsOfJob = 0
+    """Runs in which a power cut may have left unsynced data."""
     without_failover: RunsOfJob = 0
     """The valid runs that judged no failover.  Earlier versions lack it."""
     why_no_failover: str = ""
@@ -227,13 +229,16 @@ class Tally(msgspec.Struct, omit_defaults=True):
         listed = (self.limited, self.damaged, self.suspected, self.misses)
         outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.name_outages.items())]
         names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
-        return " ".join(filter(None, [known, names, *(each.sentence for each in listed)]))
+        runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
+        kept = runs and f"In {runs}, a power cut may have kept unsynced data, so its loss was not tested."
+        return " ".join(filter(None, [known, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
         for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.unconfirmed += other.unconfirmed
         self.misses += other.misses
+        self.kept_unsynced += other.kept_unsynced
         self.without_failover += other.without_failover
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
@@ -280,7 +285,7 @@ class JobOutcome(Tally):
 
     def note_checked(self, verdict: Verdict) -> None:
         """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
-        self.damaged = Damaged.of(verdict)
+        self.damaged, self.kept_unsynced = Damaged.of(verdict), int(bool(verdict.kept_unsynced))
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]

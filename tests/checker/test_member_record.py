@@ -133,6 +133,17 @@ def test_a_server_that_may_have_been_removed_may_refuse_writes(server: str, code
     assert [violation.code for violation in verdict_of(story, tmp_path).violations] == codes
 
 
+@pytest.mark.parametrize(("written_at", "codes"), [(31.9, []), (30.9, ["no-recovery"])])
+def test_a_removed_server_may_exit_in_the_last_instant(written_at: float, codes: list[str], tmp_path: Path) -> None:
+    story = Changes(client_timeout_s=1)
+    story.remove("n1", at=3, remaining="n2 n3")
+    for value, at in enumerate([*range(2, 31), written_at], 2):
+        story.create(value, at=at, server="n3")
+    story.exits("n1", at=31.99)
+    story.finish("")
+    assert [reason.code for reason in story.check(tmp_path).unknown if reason.promise == "availability"] == codes
+
+
 def test_a_disk_that_is_read_before_a_new_server_starts_is_not_the_old_one(tmp_path: Path) -> None:
     story = Changes()
     story.remove("n1", at=3, remaining="n2 n3")

@@ -36,6 +36,10 @@ class Window:
     def members(self) -> Hosts:
         return frozenset() if isinstance(self.conditions, str) else self.conditions.members
 
+    @property
+    def lingering(self) -> bool:
+        return not isinstance(self.conditions, str) and bool(self.conditions.lingering)
+
 
 @dataclass
 class Try:

@@ -76,7 +76,7 @@ def test_a_repeat_prefers_the_same_pairs(tmp_path: Path) -> None:
     state = session(tmp_path)
     next_job(state)
     job = next_job(state)
-    state.count(job, JobOutcome(unknown=1, unknowns=[JobProblem("starved", job.seed)], repeat=True))
+    state.count(job, JobOutcome(unknown=1, unknowns=[JobProblem("starved", job.seed)], lost=True))
     (repeat,) = (pending.job for pending in state.waiting)
     state.close()
     assert (repeat.repeats, repeat.seed, repeat.prefer) == (job.id, job.seed, job.prefer)

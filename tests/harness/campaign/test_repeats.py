@@ -203,3 +203,9 @@ def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
     monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
     result = judged(state, first_run(state), BROKEN)
     assert (result.invalid, result.runs) == (1, 1)
+
+
+def test_the_morning_says_that_a_power_cut_kept_unsynced_data(state: CampaignState) -> None:
+    judged(state, first_run(state), GOOD)
+    judged(state, first_run(state), GOOD.replace('"evidence": {', '"evidence": {"n9": {"unmodeled": "io_uring"}, '))
+    assert "In 1 run, a power cut may have kept unsynced data" in read_totals(state.folder).overall.remarks
