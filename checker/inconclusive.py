@@ -178,11 +178,15 @@ def withdraw(result: Result, proof: Proof, voters: list[str], facts: RunFacts, l
     _keep(result, standing, reasons)
 
 
-def withdraw_if_disturbed(results: Mapping[str, Result], end: End | None) -> list[Reason]:
-    """Withdraws every violation, in place, if an instrument of ours disturbed a server.  Returns the reasons."""
+def withdraw_if_disturbed(results: Mapping[str, Result], facts: RunFacts) -> list[Reason]:
+    """If our clock disturbed a server, withdraws what was not proved before its first fault.  Returns the reasons."""
+    end, skew = facts.end, facts.first_skew
     reasons = [Reason("disturbed", why, (host,)) for host, why in (end.disturbed if end else {}).items()]
     for result in results.values() if reasons else ():
-        _keep(result, [], [withdrawn(violation, reasons[0]) for violation in result.violations])
+        earlier = [
+            one for one in result.violations if skew and one.time < skew.time and max(one.ops, default=0) < skew.index
+        ]
+        _keep(result, earlier, [withdrawn(one, reasons[0]) for one in result.violations if one not in earlier])
     return reasons
 
 

@@ -28,6 +28,8 @@ class RunFacts:
         """How many of the others only cut clients off."""
         self.kept: dict[str, str] = {}
         """The files in which a power cut may have left unsynced data, each with the reason."""
+        self.first_skew: Op | None = None
+        """The first `invoke` of a fault of a server's clock."""
         self.end: End | None = None
         self.gaps: dict[str, Reason] = {}
         """After the last op, a reason for each host whose events may be incomplete."""
@@ -75,6 +77,7 @@ class RunFacts:
             self._note_lost_sync(op)
             if op.type == "invoke":
                 self.faults[op.f] += 1
+                self.first_skew = self.first_skew or (op if op.f == "clock" else None)
             elif op.type == "ok" and value.has_evidence:
                 self.verified[op.f] += 1
                 self.kept |= value.kept or {}

@@ -443,7 +443,7 @@ def build_verdict(
     if promises or run.promises:
         ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
         results |= _judge_custom(promises, ops, dispatcher, damage)
-    reasons += inconclusive.withdraw_if_disturbed(results, facts.end)
+    reasons += inconclusive.withdraw_if_disturbed(results, facts)
     judged = [result for result in results.values() if result.decides]
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     for result in judged:

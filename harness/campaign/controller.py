@@ -257,7 +257,8 @@ class Controller:
             self._heartbeat_at = now
             self.state.append("alive", rss_mb=_rss_mb(), free_mb=round(self.state.free() / MB))
         if not self._stop_reason and now - self._started_at >= self._length_s:
-            self._halt(self.state.totals.no_room or TIME_UP)
+            is_stuck = self._disk_full or (self.state.totals.no_room and self.state.waiting)
+            self._halt(self.state.totals.no_room if is_stuck else TIME_UP)
         if self._stop_reason == TIME_UP and now - self._started_at >= self._length_s + OVERTIME_S:
             for worker in self.workers:
                 if worker.child is not None and worker.pending is not None and not worker.pending.job.is_run:

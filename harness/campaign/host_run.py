@@ -6,6 +6,7 @@ hosts failed, the disk was full, or the machine stood still.  The rules:
 1.  A lost run adds to no figure, and its seed runs again (`harness.campaign.totals`).
 2.  A violation counts, however its run ended.  The times of a run that was disturbed do not.
 3.  A run that casts doubt on the system is not lost, since a repeat that goes well would hide the doubt.
+    That does not hold after a standstill, which makes boots slow and reports late, and lets hosts stop their servers.
 
 Example: a run is killed in its storm.  If two servers had led one epoch by then, it is invalid.  Otherwise it is lost.
 """
@@ -42,7 +43,7 @@ COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.
 
 HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Codes of the reasons for which a run's hosts make it unknown."""
-SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred"})
+SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Codes of the reasons that point at the system under test (rule 3)."""
 
 
@@ -87,7 +88,7 @@ def judge(campaign: Path, folder: Path, ending: str, why: str) -> None:
 
 def _cause_of_loss(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str:
     """Why a run without a violation is lost; empty if it is not.  `failure` is why it could not finish, if so."""
-    if reported.stood_still_s:  # that makes boots slow and reports late, so it comes first
+    if reported.stood_still_s:
         return f"it was suspended or stopped for {format_duration(reported.stood_still_s)}"
     if any(reason.code in SYSTEM_REASONS for reason in reasons):
         return ""

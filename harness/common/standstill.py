@@ -9,8 +9,10 @@ The monotonic clock goes on during a stop, and stands still during a suspension.
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
+from collections.abc import Iterator
 
 STANDSTILL_S = 5.0
 """A longer gap between two readings is a standstill.  At a load of 40 on two cores, threads woke 0.13 s late."""
@@ -23,7 +25,7 @@ def suspended_s() -> float:
 
 
 class RunningClock:
-    """The time for which this process has run.  Read it at least once a second, or let it `watch`."""
+    """The time for which this process has run.  Read it at least once a second, or use `watching`."""
 
     def __init__(self) -> None:
         self.stood_still_s = 0.0
@@ -36,12 +38,17 @@ class RunningClock:
             self.stood_still_s += self._read_at - before
         return self._read_at - self._started_at - self.stood_still_s
 
-    def watch(self) -> None:
-        """Keep `stood_still_s` up to date, from a thread that lasts as long as the process."""
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[None]:
+        """Keep `stood_still_s` up to date during the block, from a thread."""
+        done = threading.Event()
 
         def read() -> None:
-            while True:
-                time.sleep(WATCH_S)
+            while not done.wait(WATCH_S):
                 self.now()
 
         threading.Thread(target=read, name="standstill", daemon=True).start()
+        try:
+            yield
+        finally:
+            done.set()

@@ -138,9 +138,9 @@ def main(folder: Path, results: Path, request_json: str) -> int:
     """The child: execute the run, and save how it ended.  Returns the exit code."""
     request = msgspec.json.decode(request_json, type=_Request)
     clock = RunningClock()
-    clock.watch()
     try:
-        code, ending = _execute(folder, results, request)
+        with clock.watching():
+            code, ending = _execute(folder, results, request)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
         ending = _raised(error)

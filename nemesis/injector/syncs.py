@@ -123,7 +123,7 @@ class Syncs:
                 pass
         doubts, self._doubts = self._doubts, {}
         for lasts, doubt in doubts.items():
-            if any(map(_EINTR.search, last_lines)) if lasts else time.monotonic() - doubt["at"] < DOUBT_S:
+            if any(map(_EINTR.search, last_lines)) or (not lasts and time.monotonic() - doubt["at"] < DOUBT_S):
                 return str(doubt["doubt"])
         return ""
 

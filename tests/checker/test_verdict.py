@@ -162,6 +162,16 @@ def test_a_run_that_our_instruments_disturbed_is_unknown(tmp_path: Path, has_two
     assert (verdict.valid, verdict.broken) == ("unknown", [])
 
 
+@pytest.mark.parametrize(("skewed_at", "valid"), [(4.2, "unknown"), (4.8, False)])
+def test_our_clock_excuses_nothing_before_its_first_fault(tmp_path: Path, skewed_at: float, valid: object) -> None:
+    story = good()
+    story.lead("n1", 2, at=4.5)
+    story.fault("skew", "clock", [{"clock": ["n1"]}], begin=skewed_at, end=4.9)
+    story.entries = [entry for entry in story.entries if entry[2].f != "end"]
+    story.end(at=9.0, disturbed={"n1": "our clock made it hang"})
+    assert check(story.write(tmp_path / "history.jsonl")).valid == valid
+
+
 def test_a_run_whose_hosts_were_hindered_is_not_valid(tmp_path: Path) -> None:
     story = good()
     story.entries = [entry for entry in story.entries if entry[2].f != "end"]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from onethrone.checker.results import Reason
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.standstill import RunningClock
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import process, runner
 from onethrone.harness.series.child import ChildProcess
@@ -40,7 +41,7 @@ def run_in_this_process(
 
     def start(child: ChildProcess, argv: list[str], *_: Any, **__: Any) -> None:
         code = process.main(Path(argv[1]), Path(argv[2]), argv[3])
-        vars(child).update(why="", _process=SimpleNamespace(returncode=code))
+        vars(child).update(why="", _clock=RunningClock(), _process=SimpleNamespace(returncode=code))
         alive[child] = polls
         at_once.append(len(alive))
 

@@ -190,6 +190,7 @@ class Session:
         reason = phases.problems(self._nemesis, self._workload)
         folder.path.mkdir(parents=True)
         end = {"complete": not reason, "streams": streams, "reason": reason or None}
+        end |= phases.deployment.intake.end_fields()
         phases.recorder.save_copy(folder.history, end | phases.deployment.order.end_fields())
         run.save_plan(phases.plan, folder)
         self._nemesis.recorded().save(folder.schedule)
