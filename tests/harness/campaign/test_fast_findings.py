@@ -104,7 +104,7 @@ def test_a_type_of_violation_is_repeated_although_another_is_being_repeated() ->
 
 def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> None:
     judged(state, first_run(state), text(FAST_OVERLAP))
-    assert judged(state, state.waiting.pop().job, "", "failed").word == "unknown"
+    assert judged(state, state.waiting.pop().job, "", "failed", system_failed=True).word == "unknown"
     assert not state.waiting
     assert "It has yet to be repeated" in state.totals.overall.remarks
 
