@@ -35,7 +35,7 @@ class Launcher:
         """Start a run on hosts, whose schedule is planned to take `length_s`."""
         limits = self._limits
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.judge_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines, report=False)  # its judge writes that
+        return RunProcess(run, folder, folder, deadlines, report=False, ends_at_standstill=True)  # its judge reports
 
     def judge(self, folder: Path, code: int, why: str) -> ChildProcess:
         """Start the judge of a run on hosts that exited with this code; `why` it was stopped, if it was."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 STANDSTILL_S = 5.0
 """A longer gap between two readings is a standstill.  At a load of 40 on two cores, threads woke 0.13 s late."""
@@ -39,13 +39,16 @@ class RunningClock:
         return self._read_at - self._started_at - self.stood_still_s
 
     @contextlib.contextmanager
-    def watching(self) -> Iterator[None]:
-        """Keep `stood_still_s` up to date during the block, from a thread."""
+    def watching(self, on_standstill: Callable[[], object]) -> Iterator[None]:
+        """Read the clock from a thread during the block, until the first standstill."""
         done = threading.Event()
 
         def read() -> None:
             while not done.wait(WATCH_S):
                 self.now()
+                if self.stood_still_s:
+                    on_standstill()
+                    return
 
         threading.Thread(target=read, name="standstill", daemon=True).start()
         try:

@@ -22,6 +22,7 @@ import contextlib
 import json
 import os
 import pickle
+import signal
 import traceback
 from pathlib import Path
 
@@ -47,6 +48,7 @@ class _Request(msgspec.Struct):
 
     refuse_logs: bool
     report: bool = True
+    ends_at_standstill: bool = False
     has_log: bool = True
     quiet: bool = False
     clock_start: float | None = None
@@ -83,6 +85,7 @@ class RunProcess(ChildProcess):
         display: Progress | None = None,
         refuse_logs: bool = True,
         report: bool = True,
+        ends_at_standstill: bool = False,
     ) -> None:
         """Start the run.  Raises OSError.
 
@@ -92,13 +95,14 @@ class RunProcess(ChildProcess):
                 everything goes to `log`.
             refuse_logs: See `harness.runs.run.execute`.
             report: Likewise.
+            ends_at_standstill: Interrupt a run that stood still.  It could wait for its lost hosts for minutes.
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
         if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
             plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
-        request = _Request(refuse_logs, report)
+        request = _Request(refuse_logs, report, ends_at_standstill)
         if display is not None:
             request = replace(request, has_log=False, quiet=display.quiet, clock_start=display.clock_start)
         argv = ["run", str(folder), str(results.absolute()), msgspec.json.encode(request).decode()]
@@ -138,8 +142,13 @@ def main(folder: Path, results: Path, request_json: str) -> int:
     """The child: execute the run, and save how it ended.  Returns the exit code."""
     request = msgspec.json.decode(request_json, type=_Request)
     clock = RunningClock()
+
+    def on_standstill() -> None:
+        if request.ends_at_standstill:
+            os.kill(os.getpid(), signal.SIGTERM)
+
     try:
-        with clock.watching():
+        with clock.watching(on_standstill):
             code, ending = _execute(folder, results, request)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
