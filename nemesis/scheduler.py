@@ -249,6 +249,11 @@ class NemesisScheduler:
         """Whether a procedure runs, or waits for its turn."""
         return bool(self._turns)
 
+    @property
+    def has_overdue_trigger(self) -> bool:
+        """Whether a fault should be over, and its hosts have yet to say if its event came."""
+        return not self._stop_due.isdisjoint(self._armed)
+
     def is_waiting(self, fault_id: str) -> bool:
         """Whether this fault has to wait for another one's procedure."""
         return fault_id in self._turns[1:]

@@ -12,7 +12,8 @@ comes later by as much.  Each wait takes at most `rejoin_s`; all waits together 
 the schedule.  A server that misses its deadline is not waited for again, and faults that would exceed the limit with it
 are refused.  The schedule ends at once when a fault cannot be undone.
 
-A recovery phase begins only when no change of members is under way.  Each of those has a deadline of its own.
+A recovery phase begins only when no change of members is under way.  Recovery phases and conditions also wait for a
+triggered fault whose answer is overdue: it may be in force, and no op says so yet.  Both have deadlines of their own.
 """
 
 from __future__ import annotations
@@ -203,18 +204,21 @@ class NemesisDriver:
             lost_s += self._await_settled(self._settle_s)
         if not self._ends_within(due + lost_s - time.monotonic()) and entry.step == START:
             lost_s += self._await_leader(entry) + self._await_servers()
+        if entry.phase in RECOVERY_PHASES or entry.step == WAIT:
+            lost_s += self._wait_while(lambda: self._scheduler.has_overdue_trigger)
         if entry.phase in RECOVERY_PHASES:
-            lost_s += self._await_procedures()
+            lost_s += self._wait_while(lambda: self._scheduler.changes_members)
         return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
 
-    def _await_procedures(self) -> float:
-        """Waits until no change of members is under way; returns how long that took, in seconds."""
-        if not self._scheduler.changes_members:
-            return 0.0
-        started = time.monotonic()
-        while self._scheduler.changes_members and not self.errors and not self._ends_within(POLL_S):
-            pass
-        return time.monotonic() - started
+    def _wait_while(self, condition: Callable[[], bool]) -> float:
+        """Waits while a condition on the scheduler holds; returns how long that took, in seconds."""
+        started, waited_s = time.monotonic(), 0.0
+        while True:
+            with self._lock:
+                is_over = not condition()
+            if is_over or self.errors or self._ends_within(POLL_S):
+                return waited_s
+            waited_s = time.monotonic() - started
 
     def _hold_while_late(self) -> float:
         """Leaves the faults as they are after a missed fast bound; returns how long that took, in seconds."""

@@ -409,3 +409,22 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
 def test_the_first_partition_does_not_wait_for_an_import() -> None:
     program = "import sys, harness.runs.nemesis_driver; assert 'networkx' in sys.modules"
     subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+
+
+def test_recovery_waits_for_a_triggered_fault_that_answers_late(tmp_path: Path) -> None:
+    """A graceful stop can take longer than both recovery phases, and the history shows it only afterwards."""
+    stop = Fault(id="f1", kind="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.05, full_recovery_at_s=0.07, faults=(stop,)
+    )
+
+    def answer_late(orders: Mapping[str, Request], when: When, disarmed: threading.Event) -> dict[str, Answer]:
+        disarmed.wait(0.5)
+        return {"n1": Answer(ok=True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns())}
+
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, answer_late).run()
+    record.close()
+    order = [op.value.get("phase") or op.value["step"] for op in read(tmp_path / "history.jsonl")]
+    assert order.index("start") < order.index("majority")
