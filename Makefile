@@ -33,9 +33,9 @@ ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases o
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-test-all: test ## That, and the slow tests, real systems, the browser, containers, the compiled build and the docs
+test-all: test ## That, and the slow tests, real systems, the browser, containers and the docs
 	@$(MAKE) test-packages
-	@$(MAKE) --jobs=2 --output-sync compiled image docs
+	@$(MAKE) --jobs=2 --output-sync image docs
 	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
 check: $(TOOLS) ## Style, types and the rules for imports
@@ -43,11 +43,6 @@ check: $(TOOLS) ## Style, types and the rules for imports
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/mypy
-
-compiled: $(TOOLS) ## Compile the simulator's inner loop to C
-	@tools/require cc:gcc /usr/include/stdio.h:libc6-dev
-	@$(VENV)/bin/python -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || tools/require -f python3-dev
-	$(VENV)/bin/onethrone compile
 
 docs: $(TOOLS) ## Build the documentation site into build/site
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
@@ -63,13 +58,11 @@ clean: ## Remove the virtual environment, builds and caches
 COVERAGE_FLOOR := 88
 PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
 
-# Compiled modules cannot be measured, so only the tests of the compiled build use them.
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
-coverage: host-packages test-packages compiled image ## Line coverage of both tiers by package; use Python 3.14
+coverage: $(TOOLS) host-packages test-packages image ## Line coverage of both tiers by package; use Python 3.14
 	rm -rf build/coverage
 	@status=0; \
-	ONETHRONE_COMPILED=no $(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not (compiler or $(ON_REQUEST))' || status=1; \
-	$(PYTEST) -m 'compiler and not ($(ON_REQUEST))' || status=1; \
+	$(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not ($(ON_REQUEST))' || status=1; \
 	$(BIN)/coverage combine --quiet && rm -f build/coverage/data.* && $(MAKE) coverage-report && exit $$status
 
 coverage-report:
@@ -88,7 +81,7 @@ mutants: $(TOOLS) ## Mutation testing: the changes to MODULE that TESTS miss
 	rm -rf build/mutants && mkdir -p build/mutants && cp -rL onethrone tests docs examples pyproject.toml build/mutants
 	printf '%s\n' '[mutmut]' 'source_paths = onethrone' 'only_mutate = onethrone/$(MODULE)' 'also_copy =' ' docs' ' examples' \
 		'pytest_add_cli_args_test_selection =' $(TESTS:%=' %') > build/mutants/setup.cfg
-	cd build/mutants && export ONETHRONE_COMPILED=no && ../../$(BIN)/mutmut run && ../../$(BIN)/mutmut results
+	cd build/mutants && ../../$(BIN)/mutmut run && ../../$(BIN)/mutmut results
 
 # Each loop ends with the shell that started it, however that ends.
 loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an hour with TESTERS=6)
@@ -130,7 +123,7 @@ vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual mach
 wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinary user: make wheel-test PYTHON=/path/to/python3
 	ONETHRONE_WHEEL_PYTHON=$(PYTHON) $(PYTEST) tests/test_package.py -k 'not editable'
 
-bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
+bench: $(TOOLS) host-packages test-packages ## The benchmarks; needs a quiet machine
 	@tools/require go:golang-go node:nodejs
 	$(PYTEST) -m benchmark -s tests/benchmarks tests/nemesis/injector/test_restarts.py
 
@@ -145,7 +138,7 @@ nights: host-packages test-packages ## Leaderships an hour and time to a bug in 
 
 SEEDS ?= 1000000
 
-referee: compiled ## Compare the checkers with the referee on SEEDS random histories (2 hours)
+referee: $(TOOLS) ## Compare the checkers with the referee on SEEDS random histories (2 hours)
 	$(BIN)/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
 	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories members --processes $$(nproc) --keep build/referee
 	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories leases --processes $$(nproc) --keep build/referee
@@ -153,7 +146,7 @@ referee: compiled ## Compare the checkers with the referee on SEEDS random histo
 FAILING ?= 20
 GUIDED ?= 20000
 
-seeds: compiled ## FAILING seeds of ten planted bugs through the commands, and GUIDED runs of the correct server
+seeds: $(TOOLS) ## FAILING seeds of ten planted bugs through the commands, and GUIDED runs of the correct server
 	$(BIN)/python -m tests.seeds --failing $(FAILING) --guided $(GUIDED) --processes $$(nproc) --keep build/seeds
 
 CASES ?= 400000
@@ -194,7 +187,7 @@ UV ?= uv
 LOCK = $(UV) pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
 
 lock: ## The two lock files, from pyproject.toml; needs uv
-	$(LOCK) --extra compile --extra dask --extra dev --extra docs -o requirements.lock
+	$(LOCK) --extra dask --extra dev --extra docs -o requirements.lock
 	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
 
 recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
@@ -202,11 +195,6 @@ recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journ
 
 failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md; needs a quiet machine (80 minutes, resumable)
 	$(BIN)/python -m tests.findings.failover
-
-search: compiled ## docs/node/search-trials.md and docs/node/bugs.md (4 hours, resumable)
-	$(BIN)/python -m tests.benchmarks.search_trials
-	$(BIN)/python -m tests.benchmarks.search_results
-	$(BIN)/python -m tests.benchmarks.bug_cases > docs/node/bugs.md
 
 # ---- Steps of the targets above
 

@@ -71,8 +71,6 @@ nav:
   - Explanation: [limits.md, judging.md, findings.md, forty-incidents.md, hunt.md]
   - Our own server and its simulator:
       - node/simulation.md
-      - node/search.md
-      - node/search-trials.md
       - node/bugs.md
       - node/protocol.md
       - node/states.md

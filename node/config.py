@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Dict, Final, FrozenSet, Optional, Tuple
+from typing import Dict, FrozenSet, Optional, Tuple
 
 from onethrone.node.wire.messages import Address
 
-PARTICIPANT: Final = "participant"
-OBSERVER: Final = "observer"
+PARTICIPANT = "participant"
+OBSERVER = "observer"
 
-SNAP_COUNT: Final = 20_000
-MAX_CLIENTS: Final = 256
+SNAP_COUNT = 20_000
+MAX_CLIENTS = 256
 """Maximum number of client connections in all."""
 
 

@@ -18,11 +18,6 @@ def main(arguments: list[str] | None = None) -> None:
     ours = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if ours:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    if arguments is None and sys.argv[1:2] == ["check"]:  # before any of the checkers' sources is imported
-        from onethrone.harness.simulator import compiled
-
-        compiled.use()
-        compiled.collect_seldom()
     from onethrone.harness.cli import commands
 
     if ours:

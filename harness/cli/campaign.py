@@ -27,7 +27,6 @@ from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.remote import mirror
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.webhook import url_of
-from onethrone.harness.cli.compile import suggest_compiling
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
@@ -380,8 +379,6 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
-    if length_s and plan.simulator.processes and not options.quiet:
-        suggest_compiling()
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):

@@ -57,7 +57,6 @@ _SECTIONS = {
         "simulate": "Run it in a deterministic simulator, over many seeds.",
         "explore": "Try every order of events, within bounds.",
         "replay": "Replay each server's recorded inputs, and compare the outputs.",
-        "compile": "Compile the simulator to C, for speed.",
     },
 }
 """The commands, as --help lists them.  Each is defined in the module of its name in this package."""

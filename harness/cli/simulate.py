@@ -22,7 +22,6 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
 from onethrone.harness.cli.options import JSON, QUIET, RESULTS, Duration, RunPath, dask_workers, flag
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
@@ -237,8 +236,6 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
-    if not progress.quiet:
-        suggest_compiling()
     with progress.as_current():
         result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
     return _conclude(options, result.valid, result.summary, result.to_json())
@@ -257,8 +254,6 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, op
     saver.check_place()
     if saver.spec.guided:
         progress.log(f"looking for {saver.spec.bug} by guided search; this may take a few minutes")
-        if not progress.quiet:
-            suggest_compiling()
     with progress.working(f"looking for {saver.spec.bug}", at_most_s=budget_of(saver.spec)):
         search = (find_bug_in_worker if saver.spec.guided else find_bug)(saver.spec, range(SEED_MAX), sizes)
     if search.recipe is None:
@@ -425,8 +420,6 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     saver.check_place()
     if scheduler:
         workers = dask_workers(scheduler, progress.quiet)
-    if not progress.quiet and _is_long(saver.spec, numbers, until_s):
-        suggest_compiling(scheduler)
     total = len(numbers) if isinstance(numbers, range) else None
     watch = functools.partial(_show_tally, progress, total, until)
     sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
@@ -440,11 +433,6 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
     return _conclude(options, tally.valid, _format_sweep(result), result)
-
-
-def _is_long(spec: SweepSpec, seeds: Iterable[int], until_s: float) -> bool:
-    is_few = not spec.guided and isinstance(seeds, range) and not seeds[LONG_RUNS - 1 :]
-    return until_s >= LONG_S and not is_few
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:

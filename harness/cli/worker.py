@@ -11,7 +11,7 @@
     command ...               `onethrone ...`
 
 A child ends when its parent does: the kernel sends it SIGTERM then, which a run on hosts takes as Ctrl-C.
-Each kind of work imports its own modules, since a batch has to choose the compiled ones first.
+Each kind of work imports its own modules, so that a child starts quickly.
 """
 
 from __future__ import annotations
@@ -21,8 +21,6 @@ import os
 import signal
 import sys
 from pathlib import Path
-
-from onethrone.harness.simulator import compiled
 
 _PR_SET_PDEATHSIG = 1
 
@@ -49,10 +47,8 @@ def main(argv: list[str]) -> int:
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
     if task == "simulate":
-        compiled.use()
         from onethrone.harness.campaign.batch import simulate
 
-        compiled.collect_seldom()
         simulate(campaign, campaign / "runs" / arguments[1])
     elif task == "save":
         from onethrone.harness.campaign.batch import save_run

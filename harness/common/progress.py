@@ -3,8 +3,8 @@
     progress.log("seed 17 is invalid")
     with progress.task(total=1000):                           work that reports often
         progress.update("12 of 1000 seeds", 12, time_left(about_s=80))
-    with working("compiling", usually_s=120):                 work that blocks, anywhere in the program
-        compile()
+    with working("installing", usually_s=120):                work that blocks, anywhere in the program
+        install()
 
 Each line begins with the time, which never goes back, and also goes to `controller.log`.  On a terminal, the latest
 update stands below the lines, beside a bar.  In a pipe or a file there are no escape sequences: an update becomes a
@@ -240,7 +240,7 @@ class Progress:
         Of nested blocks, the innermost that has lasted for some seconds is shown.
 
         Args:
-            text: What the block does, such as "compiling".
+            text: What the block does, such as "installing".
             usually_s: How long it takes as a rule.
             at_most_s: Its deadline.
         """

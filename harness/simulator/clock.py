@@ -8,18 +8,11 @@ one that got ahead stays ahead until its server restarts.
 
 from __future__ import annotations
 
-from typing import Final
+US = 1_000
+MS = 1_000_000
+SECOND = 1_000_000_000
 
-US: Final = 1_000
-MS: Final = 1_000_000
-SECOND: Final = 1_000_000_000
-
-NORMAL_RATE: Final = 1_000_000
-
-
-def _scaled(time: int, times: int, by: int, plus: int = 0) -> int:
-    """`(time * times + plus) // by`.  Compiled code leaves a factor of 2^30 or more to Python's slow integers."""
-    return time // by * times + (time % by * times + plus) // by
+NORMAL_RATE = 1_000_000
 
 
 class SimulatedClock:
@@ -36,7 +29,7 @@ class SimulatedClock:
     def read(self, true_ns: int) -> int:
         if self.rate == NORMAL_RATE:
             return self.base + true_ns - self.since
-        return self.base + _scaled(true_ns - self.since, self.rate, NORMAL_RATE)
+        return self.base + (true_ns - self.since) * self.rate // NORMAL_RATE
 
     def when(self, reading: int) -> int | None:
         """The first true time at which the clock shows at least `reading`, or None if it is frozen."""
@@ -44,7 +37,7 @@ class SimulatedClock:
             return self.since
         if not self.rate:
             return None
-        return self.since + _scaled(reading - self.base, NORMAL_RATE, self.rate, self.rate - 1) + 1
+        return self.since + ((reading - self.base) * NORMAL_RATE + self.rate - 1) // self.rate + 1
 
     def unskewed(self, true_ns: int) -> int:
         """The reading without the current skew. Earlier jumps still count."""

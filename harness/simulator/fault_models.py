@@ -576,7 +576,7 @@ class CutPort(DegradedLinks):
     @staticmethod
     def disturb(path: Path, params: Params) -> None:
         if params["port"] in PORTS:
-            path.cut_ports = path.cut_ports + (PORTS[params["port"]],)  # noqa: RUF005 - mypyc
+            path.cut_ports += (PORTS[params["port"]],)
 
 
 class RateLimit(DegradedLinks):

@@ -22,7 +22,6 @@ from onethrone.checker.verdict import Verdict, build_verdict
 from onethrone.harness.plan import generator
 from onethrone.harness.results import run_op
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
@@ -101,9 +100,7 @@ def simulate(
     is_drawn = schedule is None
     schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
-    # No name holds the simulation, so that it is garbage by the next line.
     result = _Simulation(seed, value, schedule, parameters, settings, server_class, watch).run(fork, save_to)
-    compiled.collect_young()
     if is_drawn and result.valid is True and not result.verdict.failovers and _has_default_kinds(seed, parameters):
         # Stated only where it decides the verdict, so that other runs repeat byte for byte from their schedules.
         result.ops[0].value["default_faults"] = True

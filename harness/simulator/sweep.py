@@ -43,11 +43,11 @@ from onethrone.harness.common import signals
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search as guided
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from onethrone.harness.simulator.worker import DaskExecutor, make_processes
+from onethrone.harness.simulator.worker import make_processes
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
-"""Seeds per batch: enough to make the cost of submitting it small (one seed takes 0.03 s, compiled)."""
+"""Seeds per batch: enough to make the cost of submitting it small."""
 BATCHES_WAITING = 2
 """Batches queued for each worker besides its current one, so that it never idles."""
 SLICE_S = 2.0
@@ -383,7 +383,7 @@ class Sweep:
             self._retry(batch)
             return True
         except Exception as error:
-            if type(error).__name__ not in ("KilledWorker", "ChildDied", "FutureCancelledError", "CommClosedError"):
+            if type(error).__name__ not in ("KilledWorker", "FutureCancelledError", "CommClosedError"):
                 raise
             self._retry(batch)  # Dask tried the batch on several workers, and each died
             return False
@@ -441,7 +441,7 @@ def make_pool(jobs: int, scheduler: str = "") -> Pool:
         return Pool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill)
     client = connect(scheduler)
     # pure=False: two batches are two tasks, also where their arguments are the same.
-    return Pool(DaskExecutor(client.get_executor(pure=False)), client.close, lambda: _check(client))
+    return Pool(client.get_executor(pure=False), client.close, lambda: _check(client))
 
 
 def _kill() -> None:

@@ -22,25 +22,25 @@ server 2 dials back, `Accepted(2)`, `Received(2, InitialMessage(2))` gives `[Sen
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Dict, Final, Optional
+from typing import Dict, Optional
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import MS, Core
 from onethrone.node.protocol.events import Dial, Durable, HangUp, Send
 from onethrone.node.wire.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
 
-V1: Final = -65536
-GENERIC_OBSERVER: Final = (1 << 63) - 1
+V1 = -65536
+GENERIC_OBSERVER = (1 << 63) - 1
 """The sid that a server without one of its own shows (QuorumPeer.OBSERVER_ID)."""
 
-CHECK_INTERVAL_MS: Final = 1000
-CHECK_INTERVAL_TICKS: Final = 2
-SILENCE_MS: Final = 2000
-SILENCE_TICKS: Final = 4
-DIAL_BACK_MS: Final = 500
+CHECK_INTERVAL_MS = 1000
+CHECK_INTERVAL_TICKS = 2
+SILENCE_MS = 2000
+SILENCE_TICKS = 4
+DIAL_BACK_MS = 500
 """Maximum time for a larger peer to dial back; then we introduce ourselves again."""
-MAX_UNKNOWN_PEERS: Final = 64
-MAX_PENDING: Final = 512
+MAX_UNKNOWN_PEERS = 64
+MAX_PENDING = 512
 
 
 @dataclass

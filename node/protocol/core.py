@@ -12,7 +12,7 @@ The state of a server is `vars(server)`: plain data that can be copied, compared
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Collection, Dict, Final, List, Optional, Tuple
+from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.database import Database
@@ -21,23 +21,23 @@ from onethrone.node.protocol.quorums import Verifier, verifier
 from onethrone.node.protocol.votes import Vote
 from onethrone.node.wire.messages import LOOKING, STATE_NAMES
 
-MS: Final = 1_000_000
+MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
-INT64_MIN: Final = -(1 << 63)
+INT64_MIN = -(1 << 63)
 
-MAX_EPOCH: Final = (1 << 31) - 2
+MAX_EPOCH = (1 << 31) - 2
 """The highest epoch: ACKEPOCH and the upper half of a zxid both hold it as a signed 32-bit number."""
 
-DISCOVERY: Final = "discovery"
-SYNCHRONIZATION: Final = "synchronization"
-BROADCAST: Final = "broadcast"
-ELECTION_PHASE: Final = "election"
+DISCOVERY = "discovery"
+SYNCHRONIZATION = "synchronization"
+BROADCAST = "broadcast"
+ELECTION_PHASE = "election"
 
 # What a planted bug may fail to sync (`Core.unsynced`).  The kernel writes it within half a minute.
-UNSYNCED_EPOCHS: Final = "epochs"  # the epoch files
-UNSYNCED_LOG: Final = "log"  # appends to the transaction log
-UNSYNCED_DIRECTORY: Final = "directory"  # the names of files that replace others
+UNSYNCED_EPOCHS = "epochs"  # the epoch files
+UNSYNCED_LOG = "log"  # appends to the transaction log
+UNSYNCED_DIRECTORY = "directory"  # the names of files that replace others
 
 
 def epoch_of(zxid: int) -> int:

@@ -22,7 +22,7 @@ sends it to 2 and 3; so does 2.  All count three votes for 3; 200 ms later 3 lea
 
 from __future__ import annotations
 
-from typing import Any, Dict, Final, List, Optional
+from typing import Any, Dict, List, Optional
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.connections import ConnectionLayer
@@ -31,12 +31,12 @@ from onethrone.node.protocol.events import Durable
 from onethrone.node.protocol.votes import Ballot, Vote, ballot_of, beats, same_vote, votes_evidence
 from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
 
-FINALIZE_WAIT_MS: Final = 200
-NON_VOTER_INTERVAL_MS: Final = 400
+FINALIZE_WAIT_MS = 200
+NON_VOTER_INTERVAL_MS = 400
 """Maximum time between two notifications of a non-voter, which receives votes only when it asks."""
-MAX_ROUND: Final = 1 << 62
+MAX_ROUND = 1 << 62
 """Votes of higher rounds are ignored.  A server that reaches this round stays in it, and elections still work."""
-NOTIFICATION_VERSION: Final = 2
+NOTIFICATION_VERSION = 2
 
 
 def config_text(config: Config) -> str:

@@ -46,7 +46,7 @@ Example, servers 1 and 3 of three, 3 elected, both at epoch 4 with the same hist
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Dict, Final, List, Optional, Set, Tuple
+from typing import Dict, List, Optional, Set, Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import (
@@ -88,19 +88,19 @@ from onethrone.node.wire.messages import (
     Txn,
 )
 
-DISLOYAL_MS: Final = 500
+DISLOYAL_MS = 500
 """A voter that is still LOOKING after this time (or a tick, if that is longer) does not follow us any more."""
-MAX_LEARNERS: Final = 256
+MAX_LEARNERS = 256
 """Above this many learners, refuse servers that are not in the configuration."""
-MAX_EPOCH_JUMP: Final = 1 << 16
-MAX_OUTSTANDING: Final = 10_000
-LAST_COUNTER: Final = 0xFFFFFFFF
+MAX_EPOCH_JUMP = 1 << 16
+MAX_OUTSTANDING = 10_000
+LAST_COUNTER = 0xFFFFFFFF
 
 # What we wait for from a learner.
-ACKEPOCH_DUE: Final = "ACKEPOCH"
-QUORUM_DUE: Final = "quorum of ACKEPOCH"
-NEWLEADER_ACK_DUE: Final = "ACK of NEWLEADER"
-SYNCED: Final = "synced"
+ACKEPOCH_DUE = "ACKEPOCH"
+QUORUM_DUE = "quorum of ACKEPOCH"
+NEWLEADER_ACK_DUE = "ACK of NEWLEADER"
+SYNCED = "synced"
 
 
 @dataclass
@@ -189,10 +189,7 @@ class LeaderLayer(LearnerLayer):
         leading = self.leading = LeaderState(self.now, self.now + self.init_limit, own)
         self.set_timer("leader", self.now + self.tick // 2)
         self.on_accepted_epoch(leading, self.sid, max(self.accepted_epoch, self.highest_accepted))
-        self.admit_waiting_learners(leading)
-
-    def admit_waiting_learners(self, leading: LeaderState) -> None:
-        # Any of them may end the leadership.  Inside `lead`, mypyc would assume that `self.leading` is still set.
+        # Any of the waiting learners may end the leadership.
         for conn, pending in list(self.pending.items()):
             if pending.held is not None and self.leading is leading:
                 self.on_learner(leading, conn, pending.held)

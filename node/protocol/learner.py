@@ -31,7 +31,7 @@ Example, a follower that accepted epoch 4 and is offered epoch 5:
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Dict, Final, List, Optional
+from typing import Dict, List, Optional
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import BROADCAST, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
@@ -70,12 +70,12 @@ from onethrone.node.wire.messages import (
     Txn,
 )
 
-RETRY_FIRST_MS: Final = 5
-RETRY_LONGEST_MS: Final = 100
-CONNECT_BUDGET_MS: Final = 1000
+RETRY_FIRST_MS = 5
+RETRY_LONGEST_MS = 100
+CONNECT_BUDGET_MS = 1000
 """Maximum time to reach the leader (or a tick, if that is longer).  A server that refuses us is not leading yet, and
 will be within finalizeWait.  One that does not answer is cut off, and the others had better elect soon."""
-MAX_WAITING_REQUESTS: Final = 1000
+MAX_WAITING_REQUESTS = 1000
 
 
 @dataclass

@@ -9,7 +9,7 @@ Example, a server that is alone in its ensemble and needs nobody:
 
 from __future__ import annotations
 
-from typing import Dict, Final, List, Optional, Tuple
+from typing import Dict, List, Optional, Tuple
 
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY, MS, zxid_of
 from onethrone.node.protocol.events import (
@@ -39,7 +39,7 @@ from onethrone.node.wire.messages import (
     SnapshotStream,
 )
 
-HOLD_MS: Final = 1000
+HOLD_MS = 1000
 """Maximum time to hold a learner that came while we are LOOKING: as long as it would retry."""
 
 

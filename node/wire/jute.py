@@ -8,15 +8,15 @@ Source: org.apache.jute.BinaryInputArchive and BinaryOutputArchive.
 from __future__ import annotations
 
 import struct
-from typing import Callable, Final, List, Optional, TypeVar
+from typing import Callable, List, Optional, TypeVar
 
 T = TypeVar("T")
 
-MAX_BUFFER: Final = 0xFFFFF + 0xFFFFF
+MAX_BUFFER = 0xFFFFF + 0xFFFFF
 """Longest buffer or string in bytes: jute.maxbuffer plus zookeeper.jute.maxbuffer.extrasize, at their defaults."""
 
-_INT32: Final = struct.Struct(">i")
-_INT64: Final = struct.Struct(">q")
+_INT32 = struct.Struct(">i")
+_INT64 = struct.Struct(">q")
 
 
 class WireError(Exception):
@@ -95,7 +95,7 @@ class Reader:
             raise self.error("%d bytes too many" % self.remaining)
 
 
-_SMALL: Final = tuple(_INT32.pack(value) for value in range(256))
+_SMALL = tuple(_INT32.pack(value) for value in range(256))
 """Most integers are lengths, and small: to look them up takes a third of the time."""
 
 

@@ -12,41 +12,41 @@ Example, the leader of epoch 6 asks for a promise:  `QuorumPacket(LEADERINFO, 6 
 
 from __future__ import annotations
 
-from typing import ClassVar, Final, NamedTuple, Optional, Tuple, Union
+from typing import ClassVar, NamedTuple, Optional, Tuple, Union
 
 Address = Tuple[str, int]
 """Host (name or literal, exactly as configured) and port."""
 
-ELECTION: Final = "election"
-QUORUM: Final = "quorum"
+ELECTION = "election"
+QUORUM = "quorum"
 
 # Server states as they travel in notifications (FastLeaderElection.buildMsg).
-LOOKING: Final = 0
-FOLLOWING: Final = 1
-LEADING: Final = 2
-OBSERVING: Final = 3
-STATE_NAMES: Final = ("LOOKING", "FOLLOWING", "LEADING", "OBSERVING")
+LOOKING = 0
+FOLLOWING = 1
+LEADING = 2
+OBSERVING = 3
+STATE_NAMES = ("LOOKING", "FOLLOWING", "LEADING", "OBSERVING")
 
 # Types of QuorumPacket (org.apache.zookeeper.server.quorum.Leader).
-REQUEST: Final = 1
-PROPOSAL: Final = 2
-ACK: Final = 3
-COMMIT: Final = 4
-PING: Final = 5
-REVALIDATE: Final = 6
-SYNC: Final = 7
-INFORM: Final = 8
-NEWLEADER: Final = 10
-FOLLOWERINFO: Final = 11
-UPTODATE: Final = 12
-DIFF: Final = 13
-TRUNC: Final = 14
-SNAP: Final = 15
-OBSERVERINFO: Final = 16
-LEADERINFO: Final = 17
-ACKEPOCH: Final = 18
+REQUEST = 1
+PROPOSAL = 2
+ACK = 3
+COMMIT = 4
+PING = 5
+REVALIDATE = 6
+SYNC = 7
+INFORM = 8
+NEWLEADER = 10
+FOLLOWERINFO = 11
+UPTODATE = 12
+DIFF = 13
+TRUNC = 14
+SNAP = 15
+OBSERVERINFO = 16
+LEADERINFO = 17
+ACKEPOCH = 18
 
-PACKET_NAMES: Final = {
+PACKET_NAMES = {
     REQUEST: "REQUEST", PROPOSAL: "PROPOSAL", ACK: "ACK", COMMIT: "COMMIT", PING: "PING", REVALIDATE: "REVALIDATE",
     SYNC: "SYNC", INFORM: "INFORM", 9: "COMMITANDACTIVATE", NEWLEADER: "NEWLEADER", FOLLOWERINFO: "FOLLOWERINFO",
     UPTODATE: "UPTODATE", DIFF: "DIFF", TRUNC: "TRUNC", SNAP: "SNAP", OBSERVERINFO: "OBSERVERINFO",
@@ -57,8 +57,7 @@ PACKET_NAMES: Final = {
 class Value:
     """An event, an effect, a vote, or a frequent message: equal if the class and all fields are.  Never modify one.
 
-    Named tuples would need fewer lines, but take twice as long to create (0.6 and 1.0 us; compiled, 0.1 and
-    1.0), and a simulated minute creates 15,000 of them.
+    Named tuples would need fewer lines, but take twice as long to create, and a simulated minute creates 15,000.
     """
 
     __slots__ = ()

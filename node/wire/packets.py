@@ -8,44 +8,44 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import Dict, Final, List, NamedTuple, Optional, Tuple
+from typing import Dict, List, NamedTuple, Optional, Tuple
 
 from onethrone.node.wire import jute
 from onethrone.node.wire.frames import SIGNATURE
 from onethrone.node.wire.jute import Reader, WireError
 from onethrone.node.wire.messages import Txn
 
-PROTOCOL_VERSION: Final = 0x10000
+PROTOCOL_VERSION = 0x10000
 
 # Operation codes (ZooDefs.OpCode) and error codes (KeeperException.Code).
-CREATE: Final = 1
-DELETE: Final = 2
-EXISTS: Final = 3
-GET_DATA: Final = 4
-SET_DATA: Final = 5
-GET_CHILDREN: Final = 8
-SYNC_OP: Final = 9
-PING_OP: Final = 11
-GET_CHILDREN2: Final = 12
-CREATE2: Final = 15
-AUTH: Final = 100
-ERROR: Final = -1
-CREATE_SESSION: Final = -10
-CLOSE_SESSION: Final = -11
-OK: Final = 0
-UNIMPLEMENTED: Final = -6
-MARSHALLING_ERROR: Final = -5
-BAD_ARGUMENTS: Final = -8
-NO_NODE: Final = -101
-NODE_EXISTS: Final = -110
-CONNECTION_LOSS: Final = -4
+CREATE = 1
+DELETE = 2
+EXISTS = 3
+GET_DATA = 4
+SET_DATA = 5
+GET_CHILDREN = 8
+SYNC_OP = 9
+PING_OP = 11
+GET_CHILDREN2 = 12
+CREATE2 = 15
+AUTH = 100
+ERROR = -1
+CREATE_SESSION = -10
+CLOSE_SESSION = -11
+OK = 0
+UNIMPLEMENTED = -6
+MARSHALLING_ERROR = -5
+BAD_ARGUMENTS = -8
+NO_NODE = -101
+NODE_EXISTS = -110
+CONNECTION_LOSS = -4
 
-RECORD_CACHED_MAX: Final = 256
-TREE_CACHED_MAX: Final = 65_536
+RECORD_CACHED_MAX = 256
+TREE_CACHED_MAX = 65_536
 """All the servers of a simulated ensemble decode the same records and encode the same trees, so the last few are
 cached.  Only those up to this many bytes are: a cache of large ones held hundreds of megabytes on a host."""
 
-OPEN_ACL: Final = ((31, "world", "anyone"),)
+OPEN_ACL = ((31, "world", "anyone"),)
 """ZooDefs.Ids.OPEN_ACL_UNSAFE, the only ACL that a node of ours has."""
 
 
@@ -82,7 +82,7 @@ def decode_int32(data: Optional[bytes]) -> int:
     return Reader(data or b"", "int32 data").int32("value")
 
 
-_PING_SESSION: Final = struct.Struct(">qi")
+_PING_SESSION = struct.Struct(">qi")
 
 
 def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
@@ -95,7 +95,7 @@ def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
 # ---- transactions and requests -----------------------------------------------------------------------------------
 
 
-_TXN_HEADER: Final = struct.Struct(">qiqqi")
+_TXN_HEADER = struct.Struct(">qiqqi")
 
 
 def encode_txn(txn: Txn) -> bytes:
@@ -245,7 +245,7 @@ def _parent(path: str) -> str:
     return path[: max(path.rfind("/"), 0)]
 
 
-_OPEN_ACL_AND_STAT: Final = jute.int64(-1) + bytes(60)
+_OPEN_ACL_AND_STAT = jute.int64(-1) + bytes(60)
 """ACL id -1 is the open one (ReferenceCountedACLCache); a StatPersisted of zeros."""
 
 

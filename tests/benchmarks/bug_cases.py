@@ -28,7 +28,6 @@ from onethrone.harness.simulator.bug_search import find_bug, with_bug
 from onethrone.harness.simulator.source_run import SourceRun
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
-from tests.benchmarks import trial_file
 
 CASES = Path("tests/bugs")
 RUNS_MAX = 130
@@ -80,9 +79,8 @@ def _size(case: SavedCase) -> tuple[int, ...]:
     return size(Case(case.schedule, (case.seed,), case.parameters))
 
 
-def page(folder: Path, trials_file: Path) -> str:
+def page(folder: Path) -> str:
     """Render `docs/node/bugs.md`."""
-    trials_by_arm = trial_file.read(trials_file)
     lines = [
         "# Planted bugs",
         "",
@@ -92,29 +90,19 @@ def page(folder: Path, trials_file: Path) -> str:
         "with `onethrone simulate --bug NAME`, or on hosts with `onethrone run --bug NAME`. Each is a file in",
         "`node/bugs` that overrides as little of the server as it can.",
         "",
-        "The figures come from the [trials of the two searches](search-trials.md) (`make search`). *Density* is the",
-        "number of random seeds in 1,000 that break the promise; seeds have five servers and three in turn.",
-        "*Random* and *guided* are the median seconds of one core until the bug is found. *Reproduced* is the last",
-        "day on which a trial found it. A *rare* bug gets a [guided search](search.md#guided-search) by default.",
-        trial_file.PROVENANCE,
+        "A *rare* bug takes hundreds or thousands of seeds, and a search may miss it.",
         "",
         "*Faults* and *servers* describe the smallest known case, `tests/bugs/NAME.json`: with the bug, it breaks the",
         "promise; with the correct server, it breaks none. CI runs every case.",
         "`python -m tests.benchmarks.bug_cases --save NAME` searches again, and saves a smaller case.",
         "",
-        "| bug | what is wrong | known from | promise | density | random | guided | reproduced | faults | servers |",
-        "|---|---|---|---|---|---|---|---|---|---|",
+        "| bug | what is wrong | known from | promise | faults | servers |",
+        "|---|---|---|---|---|---|",
     ]
     for name in bugs.names():
         bug = bugs.info(name)
-        random, guided = (trials_by_arm.get((name, arm), []) for arm in (trial_file.RANDOM, trial_file.GUIDED))
         cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
-        cells += [
-            trial_file.format_density(random),
-            trial_file.format_median(random),
-            trial_file.format_median(guided),
-        ]
-        cells += [max((trial.date for trial in random + guided if trial.found), default="-"), _size_cells(folder, name)]
+        cells.append(_size_cells(folder, name))
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"
 
@@ -135,7 +123,7 @@ def main() -> int:
     parser.add_argument("--shrink", nargs="+", metavar="NAME", default=[], choices=names, help="shrink further")
     arguments = parser.parse_args()
     if not arguments.save and not arguments.shrink:
-        print(page(CASES, trial_file.FILE), end="")
+        print(page(CASES), end="")
         return 0
     CASES.mkdir(exist_ok=True)
     succeeded = True

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.simulator import compiled
 from tests.benchmarks import many_groups, night
 
 OPS = 10_000_000
@@ -90,11 +89,10 @@ finally:
 """
 
 
-def measure_command(history: Path, switch: str) -> tuple[float, float]:
+def measure_command(history: Path) -> tuple[float, float]:
     """Ops a second and the most memory in MB of `onethrone check`, from its start to its end."""
     words = [sys.executable, "-c", COMMAND, "check", "--json", str(history)]
-    environment = os.environ | {compiled.SWITCH: switch}
-    done = subprocess.run(words, env=environment, capture_output=True, check=True, timeout=600)
+    done = subprocess.run(words, capture_output=True, check=True, timeout=600)
     took_s, mb = map(float, done.stderr.split())
     return json.loads(done.stdout)["run"]["ops"] / took_s, mb
 
@@ -111,13 +109,12 @@ def history() -> Iterator[Path]:
 @pytest.mark.timeout(1800)
 def test_three_million_states_of_many_groups_are_checked_in_little_memory_and_time(history: Path) -> None:
     counts = many_groups.write(history, STATES)
-    turns = [(measure(DECODE, history)[0], *measure_command(history, "yes")) for _ in range(3)]
+    turns = [(measure(DECODE, history)[0], *measure_command(history)) for _ in range(3)]
     decoding, checking, mb = map(max, zip(*turns, strict=True))
-    by_sources, mb_of_sources = measure_command(history, "no")
     print(
         f"\n{counts.total():,} ops of {many_groups.GROUPS} groups: decoding {decoding:,.0f} ops/s, checking "
         f"{' / '.join(f'{turn[1]:,.0f}' for turn in turns)} ops/s, ratio {decoding / checking:.2f}, {mb:.0f} MB; "
-        f"not compiled {by_sources:,.0f} ops/s, {mb_of_sources:.0f} MB; {counts.most_common(8)}"
+        f"{counts.most_common(8)}"
     )
-    assert max(mb, mb_of_sources) <= MEMORY_MB_MAX
+    assert mb <= MEMORY_MB_MAX
     assert checking >= STATES_PER_S or decoding / checking <= RATIO_OF_GROUPS_MAX

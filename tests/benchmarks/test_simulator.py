@@ -1,4 +1,4 @@
-"""How fast simulated time goes by, whether memory stays flat, and what an election costs as the ensemble grows."""
+"""Whether memory stays flat, and what an election costs as the ensemble grows."""
 
 from __future__ import annotations
 
@@ -6,71 +6,19 @@ import gc
 import statistics
 import time
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
-from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.worker import make_processes
 from tests.support.simulated import Ensemble
-
-MIN_SPEEDUP = 2.0
-SEEDS = 60
 
 MEMORY_SEEDS = 300
 GROWTH_MAX_MB = 4.0
 
 SIZES = (3, 5, 7, 9, 15, 25, 35, 51)
 ELECTIONS = 3
-
-
-class Measurement(NamedTuple):
-    """What the seeds cost one process."""
-
-    compiled: bool
-    core_s: float
-    simulated_s: float
-    steps: int
-    messages: int
-
-    def __str__(self) -> str:
-        a_second = self.simulated_s / self.core_s
-        return (
-            f"{a_second:.0f} simulated seconds a second of one core ({1000 * self.core_s / SEEDS:.0f} ms a seed, "
-            f"{1e6 * self.core_s / self.steps:.1f} us a step); a night of 8 h in {8 * 3600 / a_second:.0f} s"
-        )
-
-
-def measure() -> Measurement:
-    """Runs the seeds in this process."""
-    started_at, seconds, steps, messages = time.process_time(), 0.0, 0, 0
-    for seed in range(SEEDS):
-        run = simulate(seed)
-        seconds, steps, messages = seconds + run.seconds, steps + run.steps, messages + run.messages
-    return Measurement(compiled.in_use(), time.process_time() - started_at, seconds, steps, messages)
-
-
-def fastest(monkeypatch: pytest.MonkeyPatch, switch: str) -> Measurement:
-    """The fastest of three rounds, after one that is not counted: this machine is not ours alone."""
-    monkeypatch.setenv(compiled.SWITCH, switch)
-    with make_processes(1) as pool:
-        return min([pool.submit(measure).result(600) for _ in range(4)][1:], key=lambda one: one.core_s)
-
-
-@pytest.mark.benchmark
-@pytest.mark.timeout(900)
-def test_compiling_at_least_doubles_the_speed(monkeypatch: pytest.MonkeyPatch) -> None:
-    built, sources = fastest(monkeypatch, "yes"), fastest(monkeypatch, "no")
-    assert built.compiled
-    assert not sources.compiled
-    print(
-        f"\nfive servers, {SEEDS} seeds of default chaos, {built.steps / built.simulated_s:.0f} steps and "
-        f"{built.messages / built.simulated_s:.0f} messages a simulated second\ncompiled: {built}\nsources:  {sources}"
-    )
-    assert sources.core_s / built.core_s >= MIN_SPEEDUP
 
 
 @pytest.mark.benchmark

@@ -163,7 +163,6 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
             ("onethrone.harness.experiments.bisect.versions._output", started),
-            ("onethrone.harness.simulator.compiled.build", started),
             ("onethrone.harness.systems.conda._solver", started),
             ("onethrone.harness.systems.pypi._pip", started),
             ("onethrone.harness.systems.pypi.list_releases", lambda project: saved.RELEASES),

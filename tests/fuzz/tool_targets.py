@@ -319,11 +319,6 @@ def _heal(box: Box) -> list[str]:
     return ["heal", "-F", box.write("ssh_config", box.changed(SSH_CONFIG, "text")), *box.options(_HEAL)]
 
 
-def _compile(box: Box) -> list[str]:
-    """Without --scheduler, which would connect to any address."""
-    return ["compile", *box.rng.choice(([], [box.word()]))]
-
-
 def _list(box: Box) -> list[str]:
     return ["list", box.rng.choice(("systems", "faults", "bugs", box.word())), *box.options({"--json": None})]
 
@@ -346,7 +341,6 @@ TARGETS = {
     "run --store": Target(6, _lease, onethrone),
     "heal": Target(3, _heal, onethrone),
     "list": Target(1, _list, onethrone),
-    "compile": Target(1, _compile, onethrone),
     "completion": Target(1, _completion, onethrone),
     **{group: Target(2, partial(_of_group, group), onethrone) for group in ("hosts", "hosts images")},
 }

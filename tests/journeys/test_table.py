@@ -218,7 +218,6 @@ TAKE_NO_RUN = {
     "hosts",
     "heal",
     "list",
-    "compile",
     "completion",
 }
 

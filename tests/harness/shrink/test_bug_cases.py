@@ -20,7 +20,6 @@ from onethrone.harness.shrink import case_file
 from onethrone.harness.simulator.bug_search import BugSearchResults, find_bug
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
-from tests.benchmarks import trial_file
 from tests.benchmarks.bug_cases import page
 from tests.support.paths import ROOT, TESTS
 
@@ -66,7 +65,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, ROOT / trial_file.FILE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE)
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:
