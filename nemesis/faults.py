@@ -78,7 +78,7 @@ BACKENDS: dict[str, Backend] = {}
 _DRAW_ORDER = (
     "partition", "flap", "loss", "rate", "slow", "delay", "reorder", "duplicate", "corrupt", "kill", "stop",
     "host-kill", "pause", "clock", "cold-start", "rolling-restart", "hold", "disk-full", "step-down", "freeze",
-    "power-cut", "host-clock", "disk-slow", "disk-failing", "disk-lying", "refuse", "wipe", "restore", "truncate",
+    "power-cut", "host-clock", "disk-slow", "disk-failing", "refuse", "wipe", "restore", "truncate",
     "bitflip", "cut-port", "cut-clients", "upgrade", "rolling-upgrade",
 )  # fmt: skip
 """What a seed draws depends on the order of `KINDS`, so that of release 0.3 is frozen.  Later kinds are not listed:
@@ -175,6 +175,8 @@ def kind_hint(word: str) -> str:
     >>> kind_hint("kil"), kind_hint("restart"), kind_hint("new-ip") == kind_hint("swipe")
     (' (did you mean kill?)', ' (did you mean stop?)', True)
     """
+    if word == "disk-lying":
+        return " (it was removed after version 0.4; `restore` also takes a server back to its earlier data)"
     harmless = {name: kind.name for kind in KINDS.values() if not kind.alone for name in (kind.name, *kind.synonyms)}
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
         return f" (did you mean {harmless[close[0]]}?)"
@@ -186,15 +188,15 @@ def default_kinds(where: Draw = Draw.SERVERS) -> list[str]:
     return [name for name, kind in KINDS.items() if kind.drawn & where]
 
 
-def conflicts(names: Collection[str], hosts: Collection[Mapping[str, str]] = ()) -> list[str]:
-    """Why faults of these kinds cannot be in one run, on hosts with these capabilities; empty if they can."""
-    lines = []
-    for kind in (KINDS[name] for name in names if name in KINDS):
-        used = filter(None, map(kind.backend_on, hosts))
-        reasons = dict(pair for backend in used for pair in backend.conflicts) | dict(kind.conflicts)
-        others = (other for other in reasons if other in names)
-        lines += [f"{kind.name} and {other} cannot be in one run: {reasons[other]}" for other in others]
-    return lines
+def conflicts(names: Collection[str]) -> list[str]:
+    """Why faults of these kinds cannot be in one run; empty if they can."""
+    return [
+        f"{name} and {other} cannot be in one run: {reason}"
+        for name in names
+        if name in KINDS
+        for other, reason in KINDS[name].conflicts.items()
+        if other in names
+    ]
 
 
 class ResolvedFault(msgspec.Struct, frozen=True):

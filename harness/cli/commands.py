@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 _SECTIONS = {
     "Test your system": {
         "run": "Run a cluster on hosts, inject faults, and judge the result.",
-        "preflight": "Test a cluster with six faults before it goes live.",
         "failover": "Measure how long a cluster has no leader after a fault.",
         "campaign": "Run tests all night, and get one report in the morning.",
         "system": "Describe your own system in a TOML file, and check it.",

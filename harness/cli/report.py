@@ -5,31 +5,28 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
 import click
 
-from onethrone.checker.history import HistoryError
+from onethrone.checker.history import HistoryError, locate, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.check import check_with_progress
-from onethrone.harness.cli.options import FiniteRange, RunPath
+from onethrone.harness.cli.options import RunPath
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.common.terminal import OutputLost
-from onethrone.harness.export.formats import EXPORT_FORMATS, export
+from onethrone.harness.report.edn import checked_ops, edn
 from onethrone.harness.report.junit import run_junit
 from onethrone.harness.report.markdown import run_markdown, run_summary
 from onethrone.harness.report.page import write_report
 from onethrone.harness.results import folder as folders
 
 TEXT_FORMATS = ("md", "summary", "junit")
-FORMATS = ("html", *TEXT_FORMATS, *EXPORT_FORMATS)
-
-LONGEST_S = 1e9
-"""The longest time that a history can hold, about: 30 years."""
+FORMATS = ("html", *TEXT_FORMATS, "edn")
 
 
 @click.command()
@@ -46,12 +43,8 @@ LONGEST_S = 1e9
     help="For html: show this group on the timeline, in a run with many leaders. "
     "Default: the group of the first violation.",
 )
-@click.option("--since", type=FiniteRange(0, LONGEST_S), help="For shiviz: start at this second of the run.")
-@click.option("--until", type=FiniteRange(0, LONGEST_S), help="For shiviz: stop at this second of the run.")
 @click.option("--json", "as_json", is_flag=True, help="For html and md: print the result as one JSON object.")
-def report(
-    path: Path, form: str, out: Path | None, group: str | None, since: float | None, until: float | None, as_json: bool
-) -> None:
+def report(path: Path, form: str, out: Path | None, group: str | None, as_json: bool) -> None:
     """Write a run's report, or export the run to another tool.
 
     \b
@@ -60,16 +53,14 @@ def report(
       onethrone report results/latest --to summary    for the page of a CI job
       onethrone report results/latest --to junit      for the test reports of CI
       onethrone report results/latest --to edn        for Jepsen's checkers
-      onethrone report results/latest --to perfetto   for ui.perfetto.dev
-      onethrone report results/latest --to shiviz --since 9 --until 12
 
     PATH is a run's folder or a history.jsonl.  For html, md, summary and junit, the history is checked again, and PATH
     may also be a campaign's folder.  The exit code says only whether the report was written.
     """
-    _check_options(form, group, since, until, as_json)
+    _check_options(form, group, as_json)
     try:
-        if form in EXPORT_FORMATS:
-            _export(path, form, out, since, until)
+        if form == "edn":
+            _export(path, out)
         elif form in TEXT_FORMATS:
             _text(path, form, out, as_json)
         elif folders.is_campaign(path):
@@ -82,7 +73,7 @@ def report(
     except OutputLost:
         raise
     except OSError as error:
-        if out is None and form in EXPORT_FORMATS:
+        if out is None and form == "edn":
             raise OutputLost(sys.stdout, "standard output", error) from None
         raise UsageError(
             f"the report cannot be written: {error.strerror or error}",
@@ -91,18 +82,14 @@ def report(
         ) from None
 
 
-def _check_options(form: str, group: str | None, since: float | None, until: float | None, as_json: bool) -> None:
+def _check_options(form: str, group: str | None, as_json: bool) -> None:
     """Raises UsageError for an option that the format has no use for."""
     for option, is_set, forms in (
         ("--group", group is not None, ["html"]),
-        ("--since", since is not None, ["shiviz"]),
-        ("--until", until is not None, ["shiviz"]),
         ("--json", as_json, ["html", "md"]),
     ):
         if is_set and form not in forms:
             raise UsageError(f"{option} is only for --to {' or '.join(forms)}, not for {form}", remedy="Leave it out.")
-    if since is not None and until is not None and since > until:
-        raise UsageError(f"--since {since:g} is after --until {until:g}", remedy="Swap them.")
 
 
 def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
@@ -154,21 +141,18 @@ def _text(path: Path, form: str, out: Path | None, as_json: bool) -> None:
         click.echo(out)
 
 
-def _export(path: Path, form: str, out: Path | None, since: float | None, until: float | None) -> None:
+def _export(path: Path, out: Path | None) -> None:
     if folders.is_campaign(path):
-        raise UsageError(f"this is the folder of a campaign; for --to {form}, give one of its runs", where=str(path))
+        raise UsageError("this is the folder of a campaign; for --to edn, give one of its runs", where=str(path))
+    history = read(locate(path))
+    lines = edn(checked_ops(history))
     if out is None and sys.stdout.isatty():
-        sys.stdout.writelines(export(path, form, _warn, since, until))
+        sys.stdout.writelines(lines)
         return
     with working("exporting") as work:
-        lines = export(path, form, _warn, since, until, work.advance)
+        history.on_progress = work.advance
         with _open_output(out) as file:
             file.writelines(line.encode() for line in lines)
-
-
-def _warn(notes: Iterable[str]) -> None:
-    for note in notes:
-        click.echo(f"onethrone report: {note}", err=True)
 
 
 @contextlib.contextmanager

@@ -1,1 +1,1 @@
-"""Commands that make many runs on hosts to answer one question: failover, bisect, preflight, shrink."""
+"""Commands that make many runs on hosts to answer one question: failover, bisect, shrink."""

@@ -546,7 +546,7 @@ class Deployment:
         """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
         for name in request.get("backends", ()):
             if host in self._cluster.hosts_with(BACKENDS[name]):
-                request = {**request, "backend": name, "do": BACKENDS[name].do or request["do"]}
+                request = {**request, "backend": name}
                 break
         if request["do"] == "upgrade":
             release = self._releases[request["version"]]

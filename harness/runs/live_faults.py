@@ -115,7 +115,7 @@ class LiveFaults:
                 "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
                 remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
             )
-        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}, self.capabilities.values()):
+        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
             raise UsageError("\n".join(together))
 
     def check_members(self, fault: Fault, view: ClusterView) -> None:

@@ -301,7 +301,7 @@ def choose(
         }
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
         raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
-    if together := conflicts(_kinds_of(schedule), capabilities.values()):
+    if together := conflicts(_kinds_of(schedule)):
         raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("kinds"), "."))
     for version in releases.versions_in(schedule.faults):
         releases.system_at(plan, ensemble, version)

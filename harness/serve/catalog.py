@@ -1,7 +1,7 @@
 """Every run and campaign of a results folder, as rows of a table.
 
 A folder with a history or `results.json` is a run. One with a file of `_SERIES` instead is a series of runs: a
-campaign, a comparison of two, a failover measurement, a bisection, a preflight, or a search for a smaller case on
+campaign, a comparison of two, a failover measurement, a bisection, or a search for a smaller case on
 hosts. Every folder except a run's is searched for more, and the rows in a series are listed below it. A row is built
 from `results.json` (or the file of the series) and the history's first line, and is cached until one of these files
 changes. So a rescan costs two `stat` calls per finished run, and reads no history.
@@ -57,7 +57,6 @@ _SERIES = {
     "campaign.jsonl": "campaign",
     "failover.json": "failover",
     "bisect.json": "bisect",
-    "preflight.json": "preflight",
     "compare.json": "comparison",
     "tried.jsonl": "shrink",
 }
@@ -139,11 +138,10 @@ class _Results(msgspec.Struct):
 
 
 class _Summary(msgspec.Struct):
-    """The part of `summary.json`, `compare.json` or `preflight.json` that the table shows."""
+    """The part of `summary.json` or `compare.json` that the table shows."""
 
     valid: bool | str
     summary: str = ""
-    system: str = ""
 
 
 class _CampaignSummary(msgspec.Struct):
@@ -416,7 +414,6 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     return {
         "verdict": VERDICTS.get(summary.valid, "unknown"),
         "sentence": summary.summary,
-        "system": _text(summary.system),
     } | (_of_campaign(text) if kind == "campaign" else {})
 
 
@@ -431,13 +428,12 @@ def _of_campaign(text: bytes) -> dict[str, Any]:
 
 
 def _of_main_run(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:
-    """A preflight's page is that of its run.  That of a search on hosts is a failing run of its smallest case."""
-    pattern = {"preflight": "runs/*/2*/report.html", "shrink": "failing/report.html"}.get(kind)
-    for page in folder.glob(pattern) if pattern else ():
-        run = tree.real(page).parent
-        verdict = _of_results(_read(tree, run / "results.json")) if kind == "shrink" else {}
-        return verdict | {"report": tree.url_path(page).removeprefix(f"{tree.url_path(folder)}/")}
-    return {}
+    """The page of a search on hosts is that of a failing run of its smallest case."""
+    page = folder / "failing/report.html"
+    if kind != "shrink" or not os.path.exists(page):
+        return {}
+    verdict = _of_results(_read(tree, tree.real(page).parent / "results.json"))
+    return verdict | {"report": tree.url_path(page).removeprefix(f"{tree.url_path(folder)}/")}
 
 
 def _text(value: object) -> str:

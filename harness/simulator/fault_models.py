@@ -272,29 +272,6 @@ class SlowDisk(FaultModel):
         done({"write_ms": host.disk_delay / MS})
 
 
-class LyingDisk(Kill):
-    """At the end the server is killed, and started again with the files that it had at the beginning."""
-
-    def __init__(self, context: FaultContext) -> None:
-        super().__init__(context)
-        self._real_disks: dict[str, dict[str, Disk]] = {}
-        """By host and fault: what the disk really holds."""
-
-    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
-        disks = self._real_disks.setdefault(host.name, {})
-        disks[resolved.fault.id] = next(iter(disks.values()), host.disk).copy()
-        done({"write_kept": False})
-
-    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
-        host.down[resolved.fault.id] = None
-        if host.process is not None:
-            self.world.kill(host.process)
-        host.disk, host.lost_writes = self._real_disks[host.name].pop(resolved.fault.id), True
-        if host.unsynced is not None:
-            host.unsynced.reset_to(host.disk)
-        super().undo(resolved, host, done)
-
-
 class Wipe(Kill):
     """The server is killed, and starts again with an empty disk."""
 

@@ -46,7 +46,6 @@ from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped_disk import DELAY_MAX_MS, MOUNT_S, TICK_MS, MappedDisk
 from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
 from onethrone.nemesis.injector.syncs import Syncs, untrapped_ways
 from onethrone.nemesis.injector.throttle import Throttle
@@ -825,68 +824,6 @@ class DiskFullAction(Action):
         return {}
 
 
-class DiskFaultAction(Action):
-    """Each read and write of the server's disk takes longer (`delay_ms`), or no write succeeds (`fails`)."""
-
-    do = "disk"
-
-    def other_requests(self) -> dict[str, Handler]:
-        return {"map-disk": self._map_disk}
-
-    def _map_disk(self, request: dict[str, Any]) -> Operation:
-        """Mount a small disk of device-mapper at `path`.  `LyingDiskAction` needs it too."""
-        self.host.disk = MappedDisk(_absolute_path(request))
-        self.host.update_watchdog()
-        yield from self.host.disk.change(self.host.disk.mount, MOUNT_S)
-        return {"disk": self.host.disk.location.name}
-
-    def apply(self, request: dict[str, Any]) -> Operation:
-        disk = self.host.disk
-        if disk is None:
-            raise Refused("the server's data is on the host's own disk, which is never made slow or broken")
-        if disk.lying:
-            raise Refused("%s makes the disk lie" % disk.lying)
-        if request.get("fails"):
-            disk.failing.add(request["fault"])
-        elif _delay_ms(request) > DELAY_MAX_MS:
-            raise Refused("delay_ms: device-mapper delays a write by at most %d ms" % DELAY_MAX_MS)
-        else:
-            disk.delays[request["fault"]] = request["delay_ms"]
-        verified = yield from disk.change(disk.load_tables)
-        probe = yield from disk.write()
-        if disk.failing and not probe.error:
-            raise Refused("a write to the disk of %s succeeded" % disk.path)
-        if probe.took_ms < sum(disk.delays.values()) - TICK_MS:
-            raise Refused("a write to the disk of %s took only %.0f ms" % (disk.path, probe.took_ms))
-        return {**verified, "backend": "device-mapper", "write_ms": probe.took_ms, "write_error": probe.error}
-
-    def undo(self, fault_id: str, retry: bool) -> Operation:
-        disk = self.host.disk
-        if disk is None or not (retry or fault_id in self.faults()):
-            return {}
-        disk.delays.pop(fault_id, None)
-        disk.failing.discard(fault_id)
-        verified = yield from disk.change(disk.load_tables)
-        probe = yield from disk.write()
-        if probe.error and not disk.failing:
-            raise Refused("a write to the disk of %s still fails: %s" % (disk.path, probe.error))
-        verified.update(write_ms=probe.took_ms, write_error=probe.error)
-        if not disk.failing:
-            verified.update((yield from restart_exited(self.host)))
-        return verified
-
-    def faults(self) -> set[str]:
-        disk = self.host.disk
-        return set() if disk is None else {*disk.delays, *disk.failing}
-
-    def heal(self) -> Operation:
-        if self.host.disk is not None and self.faults():
-            self.host.disk.delays.clear()
-            self.host.disk.failing.clear()
-            yield from self.host.disk.change(self.host.disk.load_tables)
-        return {}
-
-
 class SyncAction(Action):
     """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.sync_supervisor`)."""
 
@@ -931,41 +868,6 @@ class SyncAction(Action):
         while self.held:
             yield from self._end(next(iter(self.held)))
         return {}
-
-
-class LyingDiskAction(Action):
-    """The server's disk acknowledges writes and drops them.
-
-    The kernel's cache hides that.  So the fault ends as a crash would: the server is killed, and the cache is dropped.
-    """
-
-    do = "lie"
-
-    def apply(self, request: dict[str, Any]) -> Operation:
-        disk = self.host.disk
-        if disk is None:
-            raise Refused("the server's data is on the host's own disk, which is never made to lie")
-        if disk.lying or disk.delays or disk.failing:
-            raise Refused("another fault holds the disk of %s" % disk.path)
-        disk.lying = request["fault"]
-        try:
-            return (yield from disk.change(disk.lie))
-        except (Refused, OSError) as error:  # a plain refusal would let the checkers accuse a server that forgot
-            raise Indeterminate("%s; it may have dropped writes" % error) from None
-
-    def undo(self, fault_id: str, retry: bool) -> Operation:
-        """The fault holds the server down after this, so `KillAction` starts it again."""
-        disk = self.host.disk
-        if disk is None or disk.lying != fault_id:
-            return {}
-        for server in self.host.servers.values():
-            server.down.add(fault_id)
-            yield from server.kill("kill")
-        return (yield from disk.change(disk.drop_cache))
-
-    def faults(self) -> set[str]:
-        disk = self.host.disk
-        return {disk.lying} if disk is not None and disk.lying else set()
 
 
 class DataAction(DataFaults, Action):

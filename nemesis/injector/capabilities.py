@@ -13,13 +13,11 @@ Each further argument, NAME=SCRIPT, is one more capability, which the host has i
 
 from __future__ import annotations
 
-import fcntl
 import glob
 import json
 import os
 import shutil
 import socket
-import struct
 import subprocess
 import sys
 from collections.abc import Generator
@@ -91,10 +89,6 @@ poll.register(results[0])
 sys.exit(0 if poll.poll(2000) else "trapping syncs takes Linux 5.8 or later")
 """
 
-# linux/dm-ioctl.h: the call that lists the targets of device-mapper, with its version and the size of its buffer.
-LIST_TARGETS = 0xC138FD0D
-LIST_TARGETS_HEAD = struct.pack("=5I", 4, 0, 0, 4096, 312)
-
 
 def probe() -> Generator[float, None, dict[str, str]]:
     """Tries every capability.  Yields between two of them, so that a daemon can serve other requests meanwhile."""
@@ -109,7 +103,6 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("vdso", vdso),
         ("seccomp", seccomp),
         ("snapshots", lambda: results["seccomp"] or results["nft"]),
-        ("device-mapper", device_mapper),
     ):
         results[capability] = test()
         yield 0.0
@@ -181,27 +174,6 @@ def seccomp() -> str:
     """Whether a server's system calls can be trapped (`nemesis.injector.seccomp`)."""
     result = _run([sys.executable, "-I", "-S", "-c", SECCOMP])
     return "" if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
-
-
-def device_mapper() -> str:
-    """Whether a disk can be made that is slow or fails, by what the kernel says that it has."""
-    for module in ("loop", "dm_delay", "dm_flakey"):
-        _run(["modprobe", module])  # nobody else may have needed them yet
-    targets = bytearray(LIST_TARGETS_HEAD.ljust(4096, b"\0"))
-    try:
-        with open("/dev/mapper/control", "rb") as control:
-            fcntl.ioctl(control, LIST_TARGETS, targets)
-    except PermissionError:
-        return "root may not use device-mapper there"
-    except OSError:
-        return "its kernel has no device-mapper"
-    for target in (b"delay", b"flakey"):
-        if target + b"\0" not in targets:
-            return "its device-mapper has no target %s" % target.decode()
-    result = _run(["losetup", "--find"])
-    if result.returncode != 0:
-        return _reason(result)
-    return "" if shutil.which("mke2fs", path=_path()) else "there is no mke2fs on the host"
 
 
 def vdso() -> str:

@@ -12,7 +12,6 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import addresses, net, packet_queues
 from onethrone.nemesis.injector.attached import AttachedServer
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.mapped_disk import MappedDisk
 from onethrone.nemesis.injector.names import Names
 from onethrone.nemesis.injector.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.state_files import StateFileWatcher
@@ -40,8 +39,6 @@ class Host:
         self.address = addresses.OwnAddress()
         self.volume: Volume | None = None
         """The file system of the servers' data, where a run may fill it."""
-        self.disk: MappedDisk | None = None
-        """Their disk, where a run may make it slow or let it fail."""
         self.data_copies = os.path.join(folder, "data-copies")
         """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
         self.clock = ShiftedClock()
@@ -97,8 +94,6 @@ class Host:
         self.names.end()
         if self.volume is not None:
             unmount(self.volume.path)
-        if self.disk is not None:
-            self.disk.end()
         self.clock.faults.clear()
         try:
             self.clock.apply()
@@ -125,7 +120,6 @@ class Host:
                 "clocks": [server.name for server in self.servers.values() if server.clock is not None],
                 "host_clock": self.clock.watchdog_state(),
                 "mounts": [self.volume.path] if self.volume is not None else [],
-                "disk": self.disk.location if self.disk is not None else None,
                 "commands": [command for commands in self.undo_commands.values() for command in commands],
                 "folders": [self.data_copies],
                 "files": [os.path.join(self.folder, name) for name in ("socket", "pid", ".nft.history")]

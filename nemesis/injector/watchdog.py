@@ -9,7 +9,7 @@ One line is one whole state:
 
     {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "guardians": [[pid, started]],
      "attached": [{"who", "start", "find", ...}],
-     "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...], "disk": [path, name, file],
+     "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...],
      "commands": [["ip", "route", "flush", ...]], "files": [...]}
 
 The last state is in the folder, too, with the processes of the injector itself: when both were killed, the controller
@@ -31,7 +31,7 @@ import time
 import traceback
 from typing import Any
 
-from onethrone.nemesis.injector import addresses, attached, linux, mapped_disk, net, packet_queues, vdso, wall_clock
+from onethrone.nemesis.injector import addresses, attached, linux, net, packet_queues, vdso, wall_clock
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.families import Family
 from onethrone.nemesis.injector.volume import unmount
@@ -166,7 +166,6 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         if not packet_queues.delete_root(device)
     ]
     stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
-    mapped_disk.repair(state.get("disk"))
     family = _family(state)
     _heal_clocks(state.get("clocks", []), family)
     clock_error = wall_clock.heal(state.get("host_clock"))
@@ -183,7 +182,6 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     stuck.extend(filter(None, [addresses.why_not_restored()]))
     for path in state.get("mounts", []):
         unmount(path)
-    mapped_disk.remove(state.get("disk"))
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck

@@ -34,8 +34,6 @@ class Backend(NamedTuple):
         at_start: Whether it is set up as the servers start.  A live cluster then has to announce its kinds.
         prepare: The request (`do`) that sets it up on a host before the server starts.  It gets the `path` of the
             server's data, and an action answers it (`Action.other_requests`).
-        do: The action that applies a fault by this back end, if it is not the one in the kind's `request`.
-        conflicts: Like `Kind.conflicts`, but only for a host that uses this back end.  These are pairs, to be hashable.
     """
 
     name: str
@@ -48,8 +46,6 @@ class Backend(NamedTuple):
     needs_data_dir: bool = False
     at_start: bool = False
     prepare: str = ""
-    do: str = ""
-    conflicts: tuple[tuple[str, str], ...] = ()
 
     @property
     def is_prepared(self) -> bool:
@@ -97,17 +93,6 @@ SECCOMP = Backend(
     remedy="The host needs Linux 5.8 or later, on x86-64 or arm64, and no sandbox that traps system calls itself.",
     common=True,
     at_start=True,
-    do="syncs",
-)
-DEVICE_MAPPER = Backend(
-    "device-mapper",
-    remedy="The host needs e2fsprogs, and its kernel the modules dm_delay, dm_flakey and loop.",
-    needs_data_dir=True,
-    prepare="map-disk",
-    conflicts=(
-        ("disk-full", "for disk-full a run keeps the servers' data in memory, and not on a disk of device-mapper"),
-        ("power-cut", "a disk of device-mapper does not survive a power cut"),
-    ),
 )
 SNAPSHOTS = Backend(
     "snapshots",

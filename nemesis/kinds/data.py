@@ -36,9 +36,7 @@ class DataFault(OnServers):
     effect = "down"
     conflicts = {
         "power-cut": "a power cut would take the changed data, or the copy of the good data",
-        **dict.fromkeys(
-            ("disk-full", "disk-slow", "disk-failing", "disk-lying"), "data can be changed only on a disk that works"
-        ),
+        **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data can be changed only on a disk that works"),
     }
     not_attached = "the data of an attached server is never changed"
     stop_verbs = ("is started again on that data", "are started again on that data")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import describe_syncs
-from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
+from onethrone.nemesis.kinds.backends import SECCOMP
 from onethrone.nemesis.kinds.interface import FaultTemplate, OnServers
 
 
@@ -17,12 +17,12 @@ class DiskFailing(OnServers):
         "Each sync of the server, such as fsync, fails with an I/O error. A server that ends because of that is "
         "started again when the disk works."
     )
-    backends = (SECCOMP, DEVICE_MAPPER)
+    backends = (SECCOMP,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
     outlasts = True
     style = "down"
-    request = {"do": "disk", "fails": True}
+    request = {"do": "syncs", "fails": True}
     start_verbs = ("cannot write to its disk", "cannot write to their disks")
     stop_verbs = ("can write to its disk again", "can write to their disks again")
     simulation = "FailingDisk"

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.formatting import describe_syncs
-from onethrone.nemesis.kinds.backends import DEVICE_MAPPER, SECCOMP
+from onethrone.nemesis.kinds.backends import SECCOMP
 from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers, Param, Params, log_uniform
 
 _DRAWN_MS = {"slow": (20, 300), "very slow": (500, 3000)}
@@ -20,7 +20,7 @@ class DiskSlow(OnServers):
         "Each sync of the server, such as fsync, takes longer. A sync that still waits when the fault ends goes on at "
         "once, so a delay that is longer than the fault is a hang."
     )
-    backends = (SECCOMP, DEVICE_MAPPER)
+    backends = (SECCOMP,)
     params = {"delay_ms": Param("how much longer", 1, 600_000)}
     effect = "disk"
     others = (
@@ -31,7 +31,7 @@ class DiskSlow(OnServers):
     )
     outlasts = True
     style = "poor"
-    request = {"do": "disk"}
+    request = {"do": "syncs"}
     start_verbs = ("has a slow disk", "have slow disks")
     stop_verbs = ("has a fast disk again", "have fast disks again")
     drawn = Draw.SERVERS | Draw.STORES

@@ -131,15 +131,6 @@ def test_a_run_of_0_1_is_exported(find: Any, results: Path, tmp_path: Path) -> N
     onethrone("report", run, "--to", "edn", "--out", tmp_path / "history.edn", code=0)
     ops = [line for line in (tmp_path / "history.edn").read_text(encoding="utf-8").splitlines() if ":process" in line]
     assert len(ops) == len(history(run)) == read(run / "results.json")["run"]["ops"]
-    onethrone("report", run, "--to", "perfetto", "--out", tmp_path / "trace.json", code=0)
-    phases = {event["ph"] for event in read(tmp_path / "trace.json")["traceEvents"]}
-    has_journals = bool([*run.glob("*/journal.jsonl")])
-    assert {"X", "M"} <= phases
-    assert has_journals == ("s" in phases)  # messages, which are found by repeating the journals
-    if has_journals:
-        onethrone("report", run, "--to", "shiviz", "--out", tmp_path / "run.log", code=0)
-        text = (tmp_path / "run.log").read_text(encoding="utf-8")
-        assert all(host in text for host in ("n1", "n2", "n3"))
 
 
 # ---- journals ------------------------------------------------------------------------------------------------------

@@ -105,11 +105,8 @@ def _report(box: Box) -> list[str]:
 
 
 def _export(box: Box) -> list[str]:
-    form = box.rng.choice(("edn", "perfetto", "shiviz"))
-    names = ("history.jsonl", "n1/journal.jsonl", "n3/journal.jsonl", "results.json")
-    path = run_folder(box, *names) if form == "shiviz" or box.rng.randrange(3) == 0 else _history(box)
-    more = box.options({"--since": ["1", "0"], "--until": ["4", "99"]}, 2) if form == "shiviz" else []
-    return ["report", "--to", form, *more, *(["--out", "out"] if box.rng.randrange(3) else []), path]
+    path = run_folder(box, "history.jsonl") if box.rng.randrange(3) == 0 else _history(box)
+    return ["report", "--to", "edn", *(["--out", "out"] if box.rng.randrange(3) else []), path]
 
 
 def _replay(box: Box) -> list[str]:

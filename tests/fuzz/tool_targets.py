@@ -12,7 +12,7 @@ from onethrone.harness.systems import registry
 from tests.fuzz.box import SSH_CONFIG, Box
 from tests.fuzz.mutations import by_bytes
 from tests.fuzz.saved import MEASURED, OUTCOME, SUM
-from tests.fuzz.targets import GRAMMARS, Target, onethrone, plan, run_folder, schedule, toml_changed
+from tests.fuzz.targets import GRAMMARS, Target, onethrone, run_folder, schedule, toml_changed
 from tests.support.paths import ROOT
 
 Options = dict[str, list[str] | None]
@@ -90,15 +90,6 @@ def _bisect(box: Box) -> list[str]:
     if box.rng.randrange(2):
         arguments = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--promise=epochs"]
     return ["bisect", *arguments, "--versions=0.3.11,0.3.13", *box.options(choices | _ON_HOSTS, 2)]
-
-
-def _preflight(box: Box) -> list[str]:
-    if box.rng.randrange(2):
-        arguments = ["--plan", plan(box), "--yes-i-own-these-hosts"]
-    else:
-        system, setting = _setting(box)
-        arguments = ["--hosts=lab:3", f"--system={system}", f"--set={setting}"]
-    return ["preflight", *arguments, *box.options({"--cold-start": None, "--ssh-config": [], **_ON_HOSTS}, 1)]
 
 
 def _compare(box: Box) -> list[str]:
@@ -248,7 +239,7 @@ def _system(box: Box) -> list[str]:
     path = box.write("thing.toml", text)
     registry.load.cache_clear()  # it remembers the file of an earlier case
     if rng.randrange(4) == 0:
-        return [*rng.choice((["run", "--dry-run"], ["preflight"], ["failover"])), "--hosts=lab:3", "--system", path]
+        return [*rng.choice((["run", "--dry-run"], ["failover"])), "--hosts=lab:3", "--system", path]
     if rng.randrange(8) == 0:
         return ["system", "check", path, "--hosts=lab:3", *box.options({"--kinds": ["kill", "pause"]})]
     return ["system", "check", path, "--log", box.write("log", log), *box.options(GROUPS["system"]["check"], 1)]
@@ -331,7 +322,6 @@ TARGETS = {
     "explore": Target(4, _explore, onethrone),
     "failover": Target(8, _failover, onethrone),
     "bisect": Target(6, _bisect, onethrone),
-    "preflight": Target(5, _preflight, onethrone),
     "compare": Target(5, _compare, onethrone),
     "pack": Target(1, _pack, onethrone),
     "check PACK": Target(6, _unpack, onethrone),

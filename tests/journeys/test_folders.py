@@ -21,7 +21,6 @@ ON_HOSTS = {
     "shrink": "shrink RUN --trust",
     "bisect": "bisect RUN --trust --versions 1,2 --install 'true {version}'",
     "failover": "failover --hosts lab:3",
-    "preflight": "preflight --hosts lab:3",
 }
 
 

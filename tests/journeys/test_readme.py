@@ -44,7 +44,7 @@ MARKERS = {
     r"lab:": pytest.mark.lab,
     r"zookeeper|etcd|nats|ovsdb|mongodb": pytest.mark.system,
     r"pysyncobj": pytest.mark.pypi,
-    r"containers:|bisect|failover|preflight|mongodb": pytest.mark.long_journey,  # minutes, however short they are made
+    r"containers:|bisect|failover|mongodb": pytest.mark.long_journey,  # minutes, however short they are made
 }
 """What a recipe needs, by a pattern in its lines."""
 

@@ -20,12 +20,9 @@ from onethrone.checker.verdict import check
 from onethrone.errors import UsageError
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.options import RunPath
-from onethrone.harness.export.formats import EXPORT_FORMATS
 from onethrone.harness.results import shrink_file
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import KINDS as FAULT_KINDS
-from onethrone.nemesis.faults import Fault
 from tests.journeys import record
 from tests.journeys.command import CommandResult, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY
@@ -104,16 +101,6 @@ def exports_every_op(result: CommandResult, run: Run) -> None:
     assert Path("out").read_text(encoding="utf-8").count(":index ") == len(list(read(run.folder)))
 
 
-def exports_a_trace(result: CommandResult, run: Run) -> None:
-    result.expect(0)
-    assert any(event["ph"] in "XB" for event in json.loads(Path("out").read_bytes())["traceEvents"])
-
-
-def exports_vector_clocks(result: CommandResult, run: Run) -> None:
-    result.expect(0)
-    assert re.search(r'\{"n\d": ?\d+, ?"n\d": ?\d+', Path("out").read_text(encoding="utf-8"))
-
-
 def finds_no_difference(result: CommandResult, run: Run) -> None:
     result.expect(0)
 
@@ -149,12 +136,6 @@ def faults_of(folder: Path) -> list[dict[str, Any]]:
     return list(tomllib.loads((folder / "schedule.toml").read_text(encoding="utf-8"))["fault"])
 
 
-def usual_faults(folder: Path) -> list[Fault]:
-    """The faults of a run that any host can do.  The simulator draws others too, which a kernel may refuse."""
-    faults = schedules.load(folder / "schedule.json").faults
-    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs != "device-mapper"]
-
-
 def runs_it_again(result: CommandResult, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
     again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
@@ -162,7 +143,7 @@ def runs_it_again(result: CommandResult, run: Run) -> None:
         assert len(result.json["comparison"]["incident"]) == 2 + (run.code == 1)
         assert [fault["kind"] for fault in faults_of(again)] == [fault["kind"] for fault in faults_of(run.folder)]
     else:
-        assert usual_faults(again) == usual_faults(run.folder)
+        assert schedules.load(again / "schedule.json").faults == schedules.load(run.folder / "schedule.json").faults
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 
@@ -194,8 +175,6 @@ COLUMNS = {
     "markdown": Column("report RUN --to md", prints_markdown),
     "pack": Column("pack RUN", keeps_the_verdict_when_unpacked),
     "edn": Column("report RUN --to edn --out out", exports_every_op),
-    "perfetto": Column("report RUN --to perfetto --out out", exports_a_trace),
-    "shiviz": Column("report RUN --to shiviz --until 5 --out out", exports_vector_clocks),
     "compare": Column("compare RUN RUN", finds_nothing_worse),
     "system": Column("system check PATTERNS --log RUN --json", explains_its_logs),
     "replay": Column("replay RUN", finds_no_difference),
@@ -214,7 +193,6 @@ TAKE_NO_RUN = {
     "explore",
     "campaign",
     "failover",
-    "preflight",
     "hosts",
     "heal",
     "list",
@@ -258,8 +236,6 @@ def command(column: str, run: Run) -> CommandResult:
     arguments = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
         arguments += ["--seeds", "0:1"]
-    if column == "run" and (run.folder / "simulated.json").exists() and usual_faults(run.folder):
-        arguments += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
     if arguments[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
         arguments += ["--trust", "--yes-i-own-these-hosts"]
     return onethrone(*arguments)
@@ -345,7 +321,6 @@ def test_every_command_has_a_column_or_takes_no_run() -> None:
         assert entry is not None
         for subcommand in entry.commands.values() if isinstance(entry, click.Group) else [entry]:
             assert not [param.name for param in subcommand.params if isinstance(param.type, RunPath)], name
-    assert set(EXPORT_FORMATS) <= set(COLUMNS)
 
 
 def test_every_recording_can_be_made_again() -> None:

@@ -137,20 +137,18 @@ def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, 
     assert says in str(raised.value)
 
 
+def test_a_kind_that_is_gone_is_refused_by_name() -> None:
+    with pytest.raises(FaultError, match=r"disk-lying.*removed") as raised:
+        check(Fault("f1", "disk-lying", 1.0, 1.0, "leader"))
+    assert raised.value.field == "kind"
+
+
 def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
-    spoiling = {"power-cut", "host-clock", "disk-full", "disk-lying", "disk-slow", "disk-failing"}
+    spoiling = {"power-cut", "host-clock", "disk-full", "disk-slow", "disk-failing"}
     assert conflicts(["kill", "power-cut", "clock"]) == conflicts(KINDS.keys() - spoiling) == []
     assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
         "power-cut and disk-full cannot be in one run",
         "host-clock and clock cannot be in one run",
-    ]
-
-
-def test_a_slow_disk_goes_with_a_full_one_unless_a_host_needs_device_mapper_for_it() -> None:
-    new, old = {"seccomp": "", "device-mapper": ""}, {"seccomp": "too old", "device-mapper": ""}
-    assert conflicts(["disk-slow", "disk-full"], [new]) == []
-    assert [why.split(":")[0] for why in conflicts(["disk-slow", "disk-full"], [new, old, old])] == [
-        "disk-slow and disk-full cannot be in one run"
     ]
 
 
@@ -171,7 +169,6 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "host-clock",
         "seccomp",
         "snapshots",
-        "device-mapper",
         "data-dir",
         "data-copy",
     }

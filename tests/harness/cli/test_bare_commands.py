@@ -17,7 +17,7 @@ NEED_NOTHING = {
     *("hosts down", "hosts list", "hosts images build", "hosts images list"),
 }
 ASK_FOR = {
-    **dict.fromkeys(("run", "preflight", "heal", "hosts check"), "--hosts"),
+    **dict.fromkeys(("run", "heal", "hosts check"), "--hosts"),
     "campaign": "--system",
     "bisect": "--versions",
     "hosts images remove": "--all",

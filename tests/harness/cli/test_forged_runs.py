@@ -63,12 +63,11 @@ def test_a_journal_that_ends_early_with_a_senseless_input_is_damaged(run: Path) 
     assert "journal.jsonl:2: " in replay_run(run, "n1").servers[0].damage
 
 
-@pytest.mark.parametrize("to", ["edn", "shiviz"])
-def test_an_export_prints_no_control_character(run: Path, to: str) -> None:
+def test_an_export_prints_no_control_character(run: Path) -> None:
     history = run / "history.jsonl"
     state = {"index": 10**6, "time": 1, "process": "\u202e\x1b", "type": "info", "f": "state", "value": {}}
     history.write_text(history.read_text() + json.dumps(state) + "\n")
-    assert CliRunner().invoke(report, [str(run), "--to", to, "--out", str(run / "out")]).exit_code == 0
+    assert CliRunner().invoke(report, [str(run), "--to", "edn", "--out", str(run / "out")]).exit_code == 0
     assert not set((run / "out").read_text()) & {"\u202e", "\x1b"}
 
 
@@ -84,12 +83,11 @@ def test_a_sid_that_is_not_a_number_is_refused(run: Path) -> None:
         exchange(run)
 
 
-@pytest.mark.parametrize("to", ["edn", "perfetto", "shiviz"])
-def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path, to: str) -> None:
+def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path) -> None:
     history = run / "history.jsonl"
     deep = 600 * '{"a":' + "1" + 600 * "}"
     history.write_text(history.read_text().replace('"seed":', f'"odd":{deep},"seed":', 1))
-    error = CliRunner().invoke(report, [str(run), "--to", to], standalone_mode=False).exception
+    error = CliRunner().invoke(report, [str(run), "--to", "edn"], standalone_mode=False).exception
     assert isinstance(error, UsageError)
     assert "history.jsonl:1: it nests more than" in str(error)
 

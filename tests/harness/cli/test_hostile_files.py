@@ -110,21 +110,12 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
-@pytest.mark.parametrize(
-    ("name", "argv"),
-    [
-        ("results.json", ("report", "--to", "perfetto", "{run}")),
-        ("n1/journal.jsonl", ("report", "{run}")),
-    ],
-)
-def test_what_can_be_done_without_is_done_without(
-    saved_run: Path, tmp_path: Path, kind: str, name: str, argv: tuple[str, ...]
-) -> None:
+def test_a_report_does_without_a_journal(saved_run: Path, tmp_path: Path, kind: str) -> None:
     run = tmp_path / "run"
     subprocess.run(["cp", "-r", saved_run, run], check=True)
-    (run / name).unlink(missing_ok=True)
-    hostile(kind, run / name)
-    done = called(*(word.format(run=run) for word in argv))
+    (run / "n1/journal.jsonl").unlink(missing_ok=True)
+    hostile(kind, run / "n1/journal.jsonl")
+    done = called("report", str(run))
     assert done.returncode == 0, done
 
 
@@ -173,7 +164,7 @@ def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkey
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [b"", b"garbage", b"\xff\xfe\x00", b"garbage\n", b'{"index": 0'])
-@pytest.mark.parametrize("argv", [("report", "--to", "edn"), ("report", "--to", "perfetto"), ("check",)])
+@pytest.mark.parametrize("argv", [("report", "--to", "edn"), ("check",)])
 def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, argv: tuple[str, ...]) -> None:
     (tmp_path / "history.jsonl").write_bytes(text)
     out = tmp_path / "out"

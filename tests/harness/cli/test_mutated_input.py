@@ -129,11 +129,6 @@ def test_an_address_that_no_resolver_takes_is_refused(
     )
 
 
-@pytest.mark.parametrize("since", ["1e308", "1e10"])
-def test_seconds_that_no_run_has_are_refused(run: Path, capsys: pytest.CaptureFixture[str], since: str) -> None:
-    assert "Invalid value for '--since'" in refused(capsys, "report", "--to", "shiviz", "--since", since, run)
-
-
 # ---- replay ----------------------------------------------------------------------------------------------------------
 
 

@@ -171,8 +171,6 @@ def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, ca
     assert 'Your put "k" fails (no leader).' in markdown
     assert "The test notes" in markdown
     assert ":f :own/put" in command(capsys, "report", copy, "--to", "edn")[1]
-    events = json.loads(command(capsys, "report", copy, "--to", "perfetto")[1])["traceEvents"]
-    assert {"<b>now</b>", "own:put: fail", NAME} <= {event["name"] for event in events}
 
 
 def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:

@@ -132,7 +132,6 @@ def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Comma
         ["run", "--schedule", folder, MINE],
         ["run", "--schedule", folder / "schedule.json", MINE],
         ["run", "--plan", folder / "plan.toml", MINE],
-        ["preflight", "--plan", folder / "plan.toml", MINE],
         ["hosts", "check", "--plan", folder / "plan.toml"],
         ["shrink", folder, MINE],
         ["bisect", folder, "--versions", "1,2", MINE],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,6 @@ from onethrone.checker.verdict import check
 from onethrone.harness.campaign import coverage
 from onethrone.harness.cli.report import report
 from onethrone.harness.experiments.failover.rounds import rounds_of
-from onethrone.harness.export.perfetto import SERVERS, perfetto
 from onethrone.harness.report.build import build
 from onethrone.harness.report.story import story_of
 from onethrone.harness.watch.status import RunStatus
@@ -31,8 +29,7 @@ def test_reports_exports_coverage_and_failover_read_every_kind_of_op(tmp_path: P
         build(path, check(path))
         coverage.read_history(path)
         rounds_of(read(path))
-        for form in ("edn", "perfetto"):
-            assert CliRunner().invoke(report, ["--to", form, str(path)], catch_exceptions=False).exit_code == 0
+        assert CliRunner().invoke(report, ["--to", "edn", str(path)], catch_exceptions=False).exit_code == 0
     assert kinds >= {"group", "healed", "starved", "recovered", "stored"}
 
 
@@ -64,13 +61,3 @@ def test_the_live_view_follows_one_group(two_groups: Path) -> None:
         status.feed(op)
     assert [event.text for event in status.events if event.kind == "leader"] == ["n1 leads epoch 5"]
     assert status.group == "group orders"
-
-
-def test_a_trace_has_a_track_for_each_server_in_each_group(two_groups: Path) -> None:
-    events = [
-        event for event in json.loads("".join(perfetto(read(two_groups))))["traceEvents"] if event["pid"] == SERVERS
-    ]
-    tracks = {event["tid"]: event["args"]["name"] for event in events if event["name"] == "thread_name"}
-    leading = [(tracks[event["tid"]], event["ts"]) for event in events if event["name"] == "LEADING epoch 5"]
-    assert leading == [("n1 in orders", 1e6), ("n1 in orders", 9e6)]
-    assert sum(event["ph"] == "B" for event in events) == sum(event["ph"] == "E" for event in events)

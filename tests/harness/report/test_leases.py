@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
@@ -12,7 +11,6 @@ from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.report.build import build
 from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.markdown import run_markdown
@@ -271,12 +269,6 @@ def test_a_known_bug_names_its_violation_if_the_story_is_of_another(tmp_path: Pa
     script.ops[0]["value"]["lease"]["store"] = "etcd"
     finding = build(script.write(tmp_path), check(tmp_path))["finding"]
     assert finding.sentence.startswith("The violation of fencing-tokens looks like a known bug")
-
-
-def test_a_trace_has_a_slice_for_each_span(tmp_path: Path) -> None:
-    events = json.loads("".join(perfetto(read(scripts.limit().write(tmp_path)))))["traceEvents"]
-    acting = sorted((event["ts"] / 1e6, event["dur"] / 1e6) for event in events if event["name"] == "acting")
-    assert acting == [(3, 16.8), (30, 70), (50.1, 4)]
 
 
 def live_view(script: Script, folder: Path, at_s: float) -> str:

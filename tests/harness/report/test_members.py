@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +10,6 @@ from playwright.sync_api import expect
 
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.report.build import build
 from onethrone.harness.report.markdown import run_markdown
 from onethrone.harness.watch.screen import frame
@@ -123,18 +121,13 @@ def test_an_unknown_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -
     assert view["members"].rows[0].outcome == "Undecided: n2 has not listed it."
 
 
-def test_the_live_view_and_the_trace_show_the_members(tmp_path: Path) -> None:
+def test_the_live_view_shows_the_members(tmp_path: Path) -> None:
     story = leader_replaced()
     watcher = HistoryWatcher(story.write(tmp_path / "history.jsonl"))
     watcher.read(1 << 20)
     lines = ["".join(text for text, _ in line).split()[:2] for line in frame(watcher, 100, 24)]
     assert lines[2:7] == [["n1", "removed"], ["n2", "voter"], ["n3", "voter"], ["n4", "voter"], ["n5", "spare"]]
     assert "n4 is a learner" in [entry.text for entry in watcher.status.events]
-
-    events = json.loads("".join(perfetto(story.ops)))["traceEvents"]
-    [track] = [event["tid"] for event in events if event.get("args") == {"name": "n1 as a member"}]
-    slices = [event["name"] for event in events if (event["ph"], event.get("tid")) == ("B", track)]
-    assert slices == ["voter", "leaving", "removed"]
 
 
 @pytest.mark.browser

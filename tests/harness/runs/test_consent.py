@@ -85,7 +85,6 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
     [
         (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: n2 may never be hit"),
         (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "at most 1 server may be"),
-        (["preflight", "--hosts", "lab:3", *(f"--never=n{n}" for n in (1, 2, 3))], "none of the faults is possible"),
         (["campaign", "--system", "etcd", "--never", "n9"], "never: n9 is not one of the hosts"),
     ],
 )

@@ -46,7 +46,7 @@ def test_each_campaign_says_which_of_its_failures_the_one_before_did_not_have(tm
     assert re.search(r"<title>2026-12-03 21:00:00: \d+ ms</title>", page.body)
 
 
-def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path: Path) -> None:
+def test_a_measurement_and_a_bisection_have_rows_and_pages(tmp_path: Path) -> None:
     releases = [Release(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
     bisection = Bisection(
         onethrone="1",
@@ -61,7 +61,6 @@ def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path:
     results = {
         "failover": measured(row([1200.0])),
         "bisect": bisection.to_dict(),
-        "preflight": {"valid": False, "summary": "No: votes did not hold", "system": "etcd"},
     }
     for kind, result in results.items():
         folder = tmp_path / kind / "20261201T210000Z"
@@ -72,7 +71,6 @@ def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path:
         assert {each.kind: (each.verdict, each.sentence) for each in server.site.catalog.rows()} == {
             "failover": ("valid", "The longest median time without a leader is 1.20 s: onethrone, kill"),
             "bisect": ("valid", "nats 2 is the first good release: votes breaks up to 1"),
-            "preflight": ("invalid", "No: votes did not hold"),
         }
         for kind in results:
             page = f"/r/{kind}/20261201T210000Z/report.html"

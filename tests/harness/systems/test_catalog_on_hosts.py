@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark
 
 SYSTEMS = sorted(file.stem for file in CATALOG.glob("*.toml"))
 OLDEST = ["mongodb@5.0.3", "nomad@1.3.14"]
+COMMON_FAULTS = ROOT / "examples/schedules/common-faults.toml"
 ISOLATE_LEADER = """
 {"schema": 3, "seed": 1, "servers": 3, "calm_s": 1, "majority_at_s": 2, "everyone_at_s": 3, "duration_s": 4,
  "until": "converged",
@@ -86,8 +87,8 @@ def test_a_drawn_run_does_not_accuse(system: str, tmp_path: Path) -> None:
 
 @pytest.mark.catalog
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_preflight_does_not_accuse(system: str, tmp_path: Path) -> None:
-    assert_not_accused(judge(tmp_path, f"preflight --system {system}"), tmp_path / "latest")
+def test_the_common_faults_do_not_accuse(system: str, tmp_path: Path) -> None:
+    assert_not_accused(judge(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system}"), tmp_path / "latest")
 
 
 @pytest.mark.catalog
@@ -101,7 +102,7 @@ def test_preflight_does_not_accuse(system: str, tmp_path: Path) -> None:
     ],
 )
 def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: str, tmp_path: Path) -> None:
-    broken = judge(tmp_path, f"preflight --system {system} --set {setting}").broken
+    broken = judge(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system} --set {setting}").broken
     assert promise in broken
     assert set(broken) <= {"durability", "linearizable-reads"}
 

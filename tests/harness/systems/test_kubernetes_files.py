@@ -68,7 +68,6 @@ def test_nothing_else_is_taken_for_one() -> None:
         "run --store ./chart --candidate true",
         "campaign --for 1h --system chart",
         "failover --hosts lab:3 --system etcd,./chart",
-        "preflight --hosts lab:3 --system chart",
         "system check db-1.0.tgz",
         "system init --from chart",
         "import plan.toml --system chart",

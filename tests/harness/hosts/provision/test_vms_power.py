@@ -24,7 +24,6 @@ from onethrone.harness.hosts.host_clock import DRIFT
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.ssh.remote import Remote
-from tests.harness.hosts.provision.machines import leftovers
 from tests.support.lab_runs import latest_run, onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(1900)]
@@ -140,21 +139,6 @@ def test_machines_suffer_faults_of_their_links_disks_and_servers(hosts: Hosts, t
     shown = {op.f: one for op in steps(list(read(run)), "stop", "ok") for one in op.value["evidence"].values()}
     assert shown["disk-slow"]["mean_ms"] >= 100
     assert shown["disk-failing"]["syncs"] > 0
-
-
-def test_servers_whose_disks_lied_lose_writes_and_are_not_accused(hosts: Hosts, tmp_path: Path) -> None:
-    lie = {"kind": "disk-lying", "for_s": 8}
-    run = run_with(hosts, tmp_path, [{**lie, "at_s": 2, "targets": "follower"}, {**lie, "at_s": 25, "targets": "all"}])
-    ops, verdict = list(read(run)), check(run)
-    for step, write_kept in (("start", False), ("stop", True)):
-        assert [one["write_kept"] for op in steps(ops, step, "ok") for one in op.value["evidence"].values()] == [
-            write_kept
-        ] * 4
-    assert verdict.valid == "unknown"
-    assert ("durability", "disk-lied") in {(reason.promise, reason.code) for reason in verdict.unknown}
-    for name in hosts.names:
-        with Remote(name, hosts.ssh_config) as remote:
-            assert not leftovers(remote)
 
 
 # ---- a frozen machine ----

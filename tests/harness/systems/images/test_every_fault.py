@@ -56,7 +56,7 @@ APART = {
 }
 RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds in APART.values())], **APART}
 """Some kinds cannot be in one run."""
-REFUSED = ("host-clock", "disk-lying")
+REFUSED = ("host-clock",)
 """A lab has no means for these, with or without containers."""
 OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store")
 

@@ -126,7 +126,7 @@ def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest
     ("arguments", "problem"),
     [
         ("run --store etcd", "--store needs --candidate"),
-        ("preflight --candidate x", "--candidate needs --store"),
+        ("run --candidate x", "--candidate needs --store"),
         ("failover --lease-time 3", "--lease-time needs --store and --candidate"),
         ("campaign --system etcd --store etcd", "--store does not go with the system etcd"),
         ("run --store none --candidate ./missing", "--candidate: there is no file ./missing"),

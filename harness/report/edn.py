@@ -23,8 +23,9 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from onethrone.checker.history import Op
+from onethrone.checker.history import History, HistoryError, Op
 from onethrone.checker.history.custom import PREFIX, is_custom
+from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
 """Words that every reader of EDN accepts as a keyword.  The format allows a few more, with rules of their own."""
@@ -32,6 +33,17 @@ _ESCAPED = re.compile(r'["\\\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u
 _SHORT = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 _CONSTANTS = {None: "nil", True: "true", False: "false"}
 _LONG_MAX, _LONG_MIN = 2**63 - 1, -(2**63)
+
+
+def checked_ops(history: History) -> Iterator[Op]:
+    """The ops of a history.  Raises HistoryError if there is none, or if one nests too deeply to be written."""
+    op = None
+    for line, op in enumerate(history, 1):
+        if nests_too_deep(op.value) or nests_too_deep(op.more):
+            raise HistoryError(history.path, line, f"it nests more than {LEVELS_MAX} levels")
+        yield op
+    if op is None:
+        raise HistoryError(history.path, None, "there is no op in it")
 
 
 def edn(ops: Iterable[Op]) -> Iterator[str]:
