@@ -380,7 +380,7 @@ def _value_problem(param: Param, value: Any) -> str:
     is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
     if is_number and not isinstance(value, bool) and param.low <= value <= param.high:
         return ""
-    return f"is not a {'whole ' * param.whole}number from {param.low:g} to {param.high:g}"
+    return f"is not a {'whole ' if param.whole else ''}number from {param.low:g} to {param.high:g}"
 
 
 def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:

@@ -27,7 +27,7 @@ def describe_syncs(evidence: Mapping[str, Any], verb: str) -> str:
     'no sync came, so the fault tested nothing (the server uses O_DSYNC, which the fault does not reach)'
     """
     count, ways = evidence["syncs"], evidence.get("untrapped")
-    text = f"{count:,} sync{'s' * (count != 1)} {verb}" if count else "no sync came, so the fault tested nothing"
+    text = f"{count:,} sync{'s' if count != 1 else ''} {verb}" if count else "no sync came, so the fault tested nothing"
     if "mean_ms" in evidence:
         text += f" for {evidence['mean_ms']:,.0f} ms on average, {evidence['longest_ms']:,.0f} ms at most"
     elif "longest_ms" in evidence:

@@ -115,7 +115,7 @@ class NameRounds:
             return []
         pairing = self._rng.choice([one for one in pairings if self._partners(one) or not one.partners] or pairings)
         own_id, is_move, partners = next(self._ids), pairing.kind == MOVE, self._partners(pairing)
-        down_s = RESTART_LENGTH * self._unit_s * is_move
+        down_s = RESTART_LENGTH * self._unit_s if is_move else 0.0
         faults, end_s = [], down_s
         if partners:
             kind = self._rng.choice(partners)

@@ -140,8 +140,8 @@ def of_one_server(kind: str) -> list[FaultTemplate]:
 def drawable(kinds: Collection[str]) -> list[Pair]:
     """The pairs at which a storm of these kinds can aim."""
     deposers = _deposers(kinds)
-    states = [pairs.LEADER, pairs.FOLLOWER] + [pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER] * bool(deposers)
-    states += [pairs.BOOTING] * any(map(_restarts, deposers))
+    states = [pairs.LEADER, pairs.FOLLOWER] + ([pairs.CANDIDATE, pairs.VOTER, pairs.NEW_LEADER] if deposers else [])
+    states += [pairs.BOOTING] if any(map(_restarts, deposers)) else []
     return [
         Pair(kind, state)
         for kind in kinds

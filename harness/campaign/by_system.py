@@ -78,12 +78,13 @@ class DamageRate(NamedTuple):
     """An earlier version counted some of the runs, and recorded the damage of only a few."""
 
     def __str__(self) -> str:
-        return f"{self.title} in {'at least ' * self.at_least}{join_with_and([str(rate) for rate in self.rates])}."
+        rates = join_with_and([str(rate) for rate in self.rates])
+        return f"{self.title} in {'at least ' if self.at_least else ''}{rates}."
 
     def among(self, failed: int) -> str:
         """The sentence that follows one about `failed` failing runs."""
         runs = sum(rate.failed for rate in self.rates)
-        share = "each" if runs == failed else f"{'at least ' * self.at_least}{runs:,}"
+        share = "each" if runs == failed else f"{'at least ' if self.at_least else ''}{runs:,}"
         of = "them" if len(self.rates) == 1 or runs == failed else f"those {failed:,}"
         return f"{self.title}." if failed == 1 else f"{self.title} in {share} of {of}."
 
@@ -356,7 +357,7 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     if not here:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
     worst, runs = next((each, rate.failed) for each in here[0].damage for rate in each.rates if _is_of(rate, row))
-    often = "" if row.runs == 1 else f" in {'at least ' * worst.at_least}{quantity(runs, 'run')}"
+    often = "" if row.runs == 1 else f" in {'at least ' if worst.at_least else ''}{quantity(runs, 'run')}"
     others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
     return f"{worst.title}{often}.{others}"
 

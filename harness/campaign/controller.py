@@ -635,7 +635,7 @@ class Controller:
         return DISK_FULL if self.state.is_full() else self.state.low_space()
 
     def _check_disk(self) -> None:
-        """See rule 3."""
+        """Note whether the disk has room for another run, and stop the children if it is full (rule 3)."""
         why, was_full = self._no_room(), self._disk_full
         self._disk_checked_at, self._disk_full = self._clock.now(), why == DISK_FULL
         if (bool(why), self._disk_full) != (bool(self.state.totals.no_room), was_full):

@@ -49,7 +49,7 @@ class Gap(NamedTuple):
         """Such as "the faults delay and reorder"."""
         names = join_with_and(list(self.names))
         own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
-        return own.get(self.subject) or f"the {self.subject}{'s' * (len(self.names) > 1)} {names}"
+        return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
 
     def __str__(self) -> str:
         return f"{self.what}: {self.why}"

@@ -138,7 +138,10 @@ def failover(
     given, options = options.get("system"), with_system(options)
     is_temporary = options.get("system") != given
     if resume:
-        if conflicts := [name for name in _FIXED_OPTIONS if name in options] or ["faults"] * (faults is not None):
+        conflicts = [name for name in _FIXED_OPTIONS if name in options]
+        if faults is not None:
+            conflicts.append("faults")
+        if conflicts:
             raise UsageError(f"--resume continues with the same {conflicts[0]}: leave it out")
         path = _latest(folder, results)
         plan = load_failover_plan(path, rounds, trust_of(options))

@@ -58,7 +58,8 @@ def _contents(run: Path) -> Iterator[str]:
         yield f"masked: the values of {join_with_and(masked)}, and those of their parts that look like secrets"
     if others := [name for name in variables if not variables[name]]:
         yield f"logs may show {join_with_and(others)}: short values, common words, host names and paths are not masked"
-    yield f"nothing {'else ' * bool(masked)}was masked; check the run's logs and files for secrets before you share it"
+    nothing = "nothing else" if masked else "nothing"
+    yield f"{nothing} was masked; check the run's logs and files for secrets before you share it"
 
 
 def _code_left_behind(run: Path) -> Iterator[str]:

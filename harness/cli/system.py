@@ -214,7 +214,8 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
         return exit_codes.VALID
     bounds = [f"{one.promise} ({'always' if one.kind == 'always' else f'within {one.bound_s:g} s'})" for one in judged]
     if lease := profile.lease:
-        click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{' (assumed)' * lease.assumed}")
+        assumed = " (assumed)" if lease.assumed else ""
+        click.echo(f"store: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
     for line in profile.assumptions:
         click.echo(line)
     click.echo(f"claimed: {', '.join(bounds) or 'nothing'}")

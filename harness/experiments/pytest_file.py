@@ -192,7 +192,7 @@ def _write(plan: Plan, schedule: Schedule, case: Case, story: str, folder: Path,
         schedule=textwrap.indent("\n".join(_schedule(schedule, plan)), "    "),
         keywords=textwrap.indent("\n".join(keywords), "    "),
         name=_identifier(case.promise),
-        fixtures="onethrone_options" + ", monkeypatch" * bool(code.files),
+        fixtures="onethrone_options" + (", monkeypatch" if code.files else ""),
         preparation=code.preparation(),
     )
     file.write_text(text, encoding="utf-8")
@@ -225,9 +225,10 @@ class _Code(NamedTuple):
     is_copy: bool
 
     def imports(self) -> Iterator[str]:
-        yield from ["import os"] * bool(self.environment)
+        if self.environment:
+            yield "import os"
         yield "import warnings\nfrom pathlib import Path\n\nimport pytest\n\nimport onethrone"
-        yield f"from onethrone.testing import {'find_project, ' * bool(self.files)}held"
+        yield f"from onethrone.testing import {'find_project, ' if self.files else ''}held"
 
     def definitions(self) -> Iterator[str]:
         yield "HERE = Path(__file__).parent"

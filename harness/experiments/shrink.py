@@ -131,7 +131,7 @@ class HostSearch:
         return max(self._starved.values(), default=0) < STARVED_MAX and not self._unconfirmed()
 
     def _search(self) -> None:
-        """See rule 4."""
+        """Take the steps of the search, first those that gain most (rule 4)."""
         worst, quick, thorough = self._promises[0], self._effort.failures, self._effort.tries
         for schedules, tries in ((self._guesses if self._needs_faults else [], quick), (self._reruns, thorough)):
             for number in range(len(schedules)):
@@ -164,7 +164,8 @@ class HostSearch:
         def fails(case: Case) -> tuple[int, ...]:
             schedules = [each.schedule for each in queue[queue.index(case) :]]
             schedules = [condensed(each, self._lease) for each in schedules] if condenses else schedules
-            return (0,) * self._fails(schedules, promise, tries)  # hosts have no seeds, so 0 stands for a failure
+            # hosts have no seeds, so 0 stands for a failure
+            return (0,) if self._fails(schedules, promise, tries) else ()
 
         search = Search(_case(smallest), fails, prefetch=prefetch)
         search.run(steps)

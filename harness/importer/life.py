@@ -69,7 +69,7 @@ class Life:
         self._timeout = leader or ""
 
     def contact(self, group: str | None, at_ns: int) -> None:
-        """Rule 2."""
+        """Note that the group's leader was still at work at this time (rule 2)."""
         if group in self._last:
             self._contacts[group] = at_ns
             self._silences.clear()
@@ -103,7 +103,7 @@ class Life:
         return bool(self._timeout) or (is_settled and self._timeout is None)
 
     def is_contradicted(self, message: str) -> bool:
-        """Rule 3."""
+        """Whether a message that no reader understood contradicts the server's state (rule 3)."""
         text, states = message[:300].lower(), self._last.values()
         if not states or not ("leader" in text or "stepp" in text or "election won" in text):
             return False

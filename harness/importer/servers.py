@@ -88,7 +88,7 @@ def _stem(name: str) -> str:
 
 
 def _has_own_leases(part: LogPart, parts: Sequence[LogPart]) -> bool:
-    """Rule 7."""
+    """Whether this is a candidate's log, and some other log is only about other leases (rule 7)."""
     is_candidate = part.writer is None and part.groups and not getattr(part.log_format, "has_quorum", True)
     return bool(is_candidate) and any(other.groups and other.groups.keys().isdisjoint(part.groups) for other in parts)
 

@@ -306,7 +306,7 @@ def _in_sequence(group: list[Log]) -> list[Log]:
         first, number = log.files[0].first, re.search(r"\.(\d{1,4})(?:\.\w+)?$", log.files[0].path)
         times: tuple[int, ...] = (_span_ns(log.files[0])[0], _span_ns(log.files[-1])[1])
         if first and not first.has_year:  # January follows December
-            times = tuple(ns + 366 * DAY_NS * (ns < latest_ns - half_year_ns) for ns in times)
+            times = tuple(ns + 366 * DAY_NS if ns < latest_ns - half_year_ns else ns for ns in times)
         return *(times if first and first.has_date else (0, 0)), -int(number[1]) if number else 0
 
     ordered = sorted(group, key=span)

@@ -75,7 +75,7 @@ def of(system: Path, settings: Mapping[str, Any] | None = None) -> Original | No
 
 
 def _after_move(original: Original, old: Path, new: Path) -> Original:
-    """See rule 3."""
+    """Where the original is, now that its run has moved from `old` to `new` (rule 3)."""
     below = old.relative_to(os.path.commonpath([old, original.folder])).parts
     folder = Path(os.path.normpath(new / os.path.relpath(original.folder, old)))
     paths = [folder / name for name in original.needed]
@@ -127,7 +127,7 @@ def notices(plan: Plan) -> Iterator[Text]:
     """Says which of the user's code runs, for a checked plan that comes from an earlier run."""
     live = list(map(str, custom.files_of(plan)))
     if not notation.is_file(plan.system):
-        live += [plan.system] * (":" in plan.system)
+        live += [plan.system] if ":" in plan.system else []
     elif provenance.in_run(copy := Path(plan.system)):
         yield f"this runs the saved copy of {copy.name} and its files, from {copy.parent}"
         if original := of(copy):

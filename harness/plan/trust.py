@@ -420,7 +420,9 @@ def _effect_of(program: Program) -> str:
     """What fetching a program does on this machine, beyond a download."""
     if program.upload:
         return f"{os.path.realpath(program.upload)} is uploaded to each host, or the path that the settings give"
-    return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine" * bool(program.pypi)
+    if program.pypi:
+        return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine"
+    return ""
 
 
 def _text(file: Path) -> str:

@@ -66,7 +66,8 @@ def election_story(election: Election, quote: Quote | None, stretches: Stretches
         deposed = "probably deposed" if loss.inferred else "deposed"
         why = f"{loss.servers[0]} came back from a fault, and {deposed} a healthy {words.leader}."
     if loss.cause == "disrupted":
-        why = f"{loss.servers[0]} had been removed, and still {'probably ' * loss.inferred}deposed the {words.leader}."
+        deposed = "probably deposed" if loss.inferred else "deposed"
+        why = f"{loss.servers[0]} had been removed, and still {deposed} the {words.leader}."
     faults = [visible(loss.fault.id)] if loss.fault else []
     servers = [visible(host) for host in (loss.leadership.host, *loss.servers)]
     return Story(visible(why), lines, faults, servers, (lines[0].time, lines[-1].time))

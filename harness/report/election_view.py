@@ -165,8 +165,10 @@ def _table(
         lead = f"The {leader} fell {tally(labels)}."
     else:
         lead = f"The first {leader} never fell." if elections else f"No server became the {leader}."
-    detection = f"Detection lasts until the first server gives up on the old {leader}. " * ("Detection" in phases)
-    catch_up = ", and catching up until a quorum follows it" * ("Catching up" in phases)
+    detection = (
+        f"Detection lasts until the first server gives up on the old {leader}. " if "Detection" in phases else ""
+    )
+    catch_up = ", and catching up until a quorum follows it" if "Catching up" in phases else ""
     return ChangeTable(
         "Elections",
         "election",

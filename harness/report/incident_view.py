@@ -266,7 +266,7 @@ def _file_row(file: ImportedFile) -> FileRow:
     form = " in ".join(filter(None, [file.layout, file.envelope]))
     taken_for = f"{file.system}{f' ({form})' if form else ''}" if file.system else "not recognized"
     skipped = ", ".join(f"{thousands(count)} {reason}" for reason, count in file.skipped.items() if count)
-    lines = f"{thousands(file.understood)} of {thousands(file.lines)} line{'s' * (file.lines != 1)} understood"
+    lines = f"{thousands(file.understood)} of {thousands(file.lines)} line{'s' if file.lines != 1 else ''} understood"
     notes = [*([f"skipped: {skipped}"] if skipped else []), *_time_notes(file), *file.notes]
     return FileRow(
         visible(file.path), visible(taken_for), visible(", ".join(file.servers)), lines, [*map(visible, notes)]

@@ -92,7 +92,10 @@ def gap_length(gap: Gap, words: Sequence[str] = WORDS) -> str:
     if gap.figure_ns is None:
         return words[-1]
     is_longer, is_shorter = _leanings(gap)
-    return words[is_longer + 2 * is_shorter] + duration(gap.figure_ns)
+    exactly, at_least, at_most, about = words[:4]
+    if is_longer:
+        return (about if is_shorter else at_least) + duration(gap.figure_ns)
+    return (at_most if is_shorter else exactly) + duration(gap.figure_ns)
 
 
 def gap_bounds(gap: Gap) -> str:

@@ -163,7 +163,7 @@ def _rows(index: int, file: LogFile, kept: bytearray, proofs: set[tuple[LogFile,
             yield _Row(file.times[rows[0]], index, rows[0] + 1, 0, len(rows))
             continue
         for row, line in zip(rows, lines_of(file, rows), strict=False):
-            flags = file.levels[row] + ESTIMATED * line.estimated + PROOF * ((file, row) in proofs)
+            flags = file.levels[row] + (ESTIMATED if line.estimated else 0) + (PROOF if (file, row) in proofs else 0)
             prefix = line.text.removesuffix(line.message)
             # The page counts characters differently outside of ASCII.
             message = len(prefix) if prefix != line.text and prefix.isascii() else line.message

@@ -71,7 +71,7 @@ class ServerOp(NamedTuple):
 
     def likeness(self, line: bytes) -> int:
         """How many of its words a line in lower case has.  The quote counts for more than all others."""
-        return QUOTED * bool(self.quote and self.quote in line) + sum(word in line for word in self.keywords)
+        return (QUOTED if self.quote and self.quote in line else 0) + sum(word in line for word in self.keywords)
 
 
 def server_op(op: Op) -> ServerOp | None:

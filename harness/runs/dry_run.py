@@ -225,4 +225,4 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
         lasts = "until full recovery" if schedule.conditional else f"until {schedule.full_recovery_at_s:g} s"
     else:
         lasts = f"{'held for at least' if fault.until else 'for'} {fault.for_s:.1f} s"
-    return f"{fault.kind}{' ' * bool(fault.shape)}{fault.shape}{targets} {lasts}{params}{waits}"
+    return f"{fault.kind}{' ' if fault.shape else ''}{fault.shape}{targets} {lasts}{params}{waits}"

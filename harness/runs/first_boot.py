@@ -120,7 +120,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
     stats = []
     with contextlib.suppress(OSError):  # the boot says what cannot be read
         for top in mounted:
-            paths = [top, *sorted(files.walk(top))] if top.is_dir() else [top] * top.exists()
+            paths = [top, *sorted(files.walk(top))] if top.is_dir() else ([top] if top.exists() else [])
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
     what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
@@ -192,7 +192,7 @@ class _Lab:
         host, offset = self.hosts[name], self.offsets.get(name, 0)
         script = f"tail -c +{offset + 1} {shlex.quote(self.paths[name])} 2>/dev/null | head -c {READ_BYTES_MAX}"
         data = self.cluster.remotes[host].run(script, idempotent=True).stdout
-        data = data[: data.rfind(b"\n") + 1] or data * (len(data) == READ_BYTES_MAX)
+        data = data[: data.rfind(b"\n") + 1] or (data if len(data) == READ_BYTES_MAX else b"")
         self.offsets[name] = offset + len(data)
         lines = masking.masked(data.decode(errors="replace")).splitlines()
         return [line for line in lines if not line.startswith(PREFIX)]

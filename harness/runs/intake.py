@@ -323,7 +323,7 @@ class Intake:
             stopped = msgspec.convert(value, Stopped)
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words
-            design += "; its policy restarts it" * stopped.restarts
+            design += "; its policy restarts it" if stopped.restarts else ""
             context = " on its removal" if self._monitor.may_be_removed(host) else ", and we did not stop it"
             self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
 

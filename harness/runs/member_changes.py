@@ -233,7 +233,7 @@ class MemberChanges:
             procedure.has_acted |= outcome != "fail"
             self._monitor.note_change(outcome, step.change, None if outcome == "ok" else step.error)
         if outcome != "ok":
-            raise _Abandoned(f"{host} was not {'surely ' * (outcome == 'info')}{_DONE[action]}: {step.error}")
+            raise _Abandoned(f"{host} was not {'surely ' if outcome == 'info' else ''}{_DONE[action]}: {step.error}")
         self._confirmed.add(name)
         procedure.steps.append(action)
         self._monitor.log(f"{name} {host} is {_DONE[action]}")

@@ -64,7 +64,9 @@ class UnrunnableCommand(UsageError):
         if any(NOT_STARTED in line for line in hosts_of):
             problem, remedy = "the image cannot run this", "Check the entrypoint, the command and the user."
         super().__init__(
-            "\n".join(f"{', '.join(hosts)}: {problem}" + f": {line}" * bool(line) for line, hosts in hosts_of.items()),
+            "\n".join(
+                f"{', '.join(hosts)}: {problem}" + (f": {line}" if line else "") for line, hosts in hosts_of.items()
+            ),
             remedy=remedy,
         )
 
@@ -329,4 +331,4 @@ def describe(program: Program) -> str:
     if program.is_fetched:
         package = f"{program.conda or program.pypi} {program.version}".strip()
         return f"gets {program.name}, from {package} on {'conda-forge' if program.conda else 'PyPI'}"
-    return f"must have {program.name}" + f", from Debian's package {program.debian}" * bool(program.debian)
+    return f"must have {program.name}" + (f", from Debian's package {program.debian}" if program.debian else "")

@@ -327,7 +327,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
         raise UsageError(
             "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}."
-            + f" No fault can hit a service: {spared}." * bool(spared),
+            + (f" No fault can hit a service: {spared}." if spared else ""),
         )
     if reasons := impossible_faults(plan, schedule):
         raise UsageError(
@@ -352,7 +352,9 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
     if (join := fault.params.get("join")) and join not in rules.joins_as:
         return f"no server joins {name} as a {join}; leave out `join`"
     reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
-    return f"{name} cannot use a removed server's host again; use a spare" * (reuses_host and not rules.same_host)
+    if reuses_host and not rules.same_host:
+        return f"{name} cannot use a removed server's host again; use a spare"
+    return ""
 
 
 def check_latency(plan: Plan, capabilities: Capabilities) -> None:

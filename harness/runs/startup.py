@@ -74,7 +74,7 @@ class _Progress:
     """Whether it has exited, and nothing restarts it."""
     exits: int = 0
     late_exits: int = 0
-    """Those of rule 4."""
+    """Number of its exits after the set-up (rule 4)."""
 
 
 class StartOrder:
@@ -218,7 +218,8 @@ class StartOrder:
         for host in filter(self.has_failed, self._services) if no_leader else self.failed():
             raise self._error(
                 host,
-                "no first leader came, and " * no_leader + f"{self._label(host)} {self._last_exit(host).describe()}",
+                ("no first leader came, and " if no_leader else "")
+                + f"{self._label(host)} {self._last_exit(host).describe()}",
                 "Repair the service, or leave it out if the servers do not need it.",
             )
 
@@ -318,8 +319,9 @@ class StartOrder:
                 self._monitor.note_service_exit(progress.name)
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
             what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
-            sequel = "; no server depends on it, so the run goes on" * is_spared
-            self._monitor.log(f"{self._label(host)} {what}{'; its policy restarts it' * stopped.restarts}{sequel}")
+            sequel = "; no server depends on it, so the run goes on" if is_spared else ""
+            restart = "; its policy restarts it" if stopped.restarts else ""
+            self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
 
     def _is_needed(self, service: str) -> bool:
         name = self._progress[service].name

@@ -265,7 +265,7 @@ class Series:
         self.records.append(record)
 
     def _record_leftovers(self) -> None:
-        """See rule 5."""
+        """Judge and record the runs that a killed parent left out of the journal (rule 5)."""
         recorded = {record.run for record in self.records}
         for path in sorted(self.folder.glob(f"{RUNS}/*/*")):
             run, folder = str(path.relative_to(self.folder)), RunFolder(path, self.folder / RUNS)

@@ -70,7 +70,7 @@ def _leaves_gray(kind: Kind) -> bool:
 def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iterator[Problem]:
     """What keeps the `known_limits` of a plan or a system file from ever matching a fault."""
     for number, limit in enumerate(limits or (), 1):
-        at = f"{table}{'.' * bool(table)}known_limits {number}"
+        at = f"{table}{'.' if table else ''}known_limits {number}"
         if limit.kind not in KINDS:
             yield Problem(at, "kind", f"there is no kind of fault {limit.kind!r}{kind_hint(limit.kind)}")
         elif not _leaves_gray(KINDS[limit.kind]):

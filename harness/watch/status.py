@@ -286,7 +286,7 @@ class RunStatus:
                         op, "leader", f"{leadership.host} stops leading: {state.reason or self.role_name(state.role)}"
                     )
             case StatusChange(host=host, status=status):
-                self._log(op, "server", f"{host} is {'a ' * (status in ('spare', 'learner', 'voter'))}{status}")
+                self._log(op, "server", f"{host} is {'a ' if status in ('spare', 'learner', 'voter') else ''}{status}")
             case FaultStep():
                 self._record_fault(op, event)
 

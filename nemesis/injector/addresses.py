@@ -92,7 +92,7 @@ class OwnAddress:
         self.current = address
 
     def announce(self) -> None:
-        """Rule 4.  Raises OSError."""
+        """Announce the current address to the peers by ARP (rule 4).  Raises OSError."""
         if self.current:
             _announce(self.current)
 

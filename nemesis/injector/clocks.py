@@ -115,14 +115,14 @@ class FakeClock:
 
 
 def _why_unsupported(processes: Sequence[linux.Process], wall_only: bool) -> str:
-    """Rule 4."""
+    """Why the clocks of these processes cannot be skewed; empty if they can (rule 4)."""
     for process in processes:
         try:
             vdso.SkewedProcess(process.identity, wall_only).check()
         except Unsupported as error:
             if not _only_supervises(process, processes):
                 return str(error)
-    return "a shell script reads the time through programs that exit at once" * _is_script(processes)
+    return "a shell script reads the time through programs that exit at once" if _is_script(processes) else ""
 
 
 def _only_supervises(process: linux.Process, processes: Sequence[linux.Process]) -> bool:

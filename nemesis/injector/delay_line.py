@@ -89,7 +89,9 @@ class Impairment(NamedTuple):
         share = numbers.get("percent", 0) / 100
         delay_s = math.inf if verb == "hold" else numbers.get("delay_ms", 0) / 1000
         jitter_s = numbers.get("jitter_ms", 0) / 1000
-        return cls(delay_s, jitter_s, share * (verb == "reorder"), share * (verb == "corrupt"), only_data)
+        reordered = share if verb == "reorder" else 0.0
+        corrupted = share if verb == "corrupt" else 0.0
+        return cls(delay_s, jitter_s, reordered, corrupted, only_data)
 
 
 class Measurement:

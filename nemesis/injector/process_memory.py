@@ -109,7 +109,8 @@ class Memory:
         tags = dict(struct.iter_unpack("<QQ", self.read(dynamic.start, len(dynamic))))
         if not {DT_SYMTAB, DT_STRTAB, DT_STRSZ} <= tags.keys():
             raise ProcessLookupError(self.pid)
-        at = {tag: value + base * (value < base) for tag, value in tags.items()}  # glibc relocates them, musl does not
+        # glibc relocates them, musl does not
+        at = {tag: base + value if value < base else value for tag, value in tags.items()}
         count = (at[DT_STRTAB] - at[DT_SYMTAB]) // _SYMBOL.size
         if DT_HASH in tags:
             count = struct.unpack("<4xI", self.read(at[DT_HASH], 8))[0]
@@ -153,7 +154,7 @@ class Memory:
 
     def _ffi_heap(self) -> Iterator[range]:
         """Python's ctypes keeps its pointers there.  A region right above a guard page is the stack of a thread."""
-        left = SEARCH_BYTES_MAX * any(re.search("/(libffi|_ctypes|_cffi)", path) for path in self.objects)
+        left = SEARCH_BYTES_MAX if any(re.search("/(libffi|_ctypes|_cffi)", path) for path in self.objects) else 0
         stacks = {r.addresses.stop for r in self.regions if r.permissions == "---p" and len(r.addresses) <= 1 << 16}
         for addresses, permissions, path in self.regions:
             is_heap = permissions == "rw-p" and path in ("", "[heap]") and addresses.start not in stacks

@@ -80,8 +80,9 @@ class Tally:
 
     def note_wait(self, held_s: float, in_full: bool) -> None:
         self._longest_s = max(self._longest_s, held_s)
-        self._served += in_full
-        self._served_s += held_s * in_full
+        if in_full:
+            self._served += 1
+            self._served_s += held_s
 
     def evidence(self) -> dict[str, Any]:
         """The number of `syncs` that it met.  Of a delay also the `longest_ms`, and the `mean_ms` of full waits."""

@@ -118,7 +118,8 @@ class MemberKind(Kind):
         if not leaves:
             return f"{joins} is added"
         change = f"replaced by {'an empty server on its host' if joins == leaves else joins}" if joins else "removed"
-        return f"{leaves} is {'stopped and ' * (fate == RETURNS)}{change}{', and left running' * (fate == RUNNING)}"
+        sequel = ", and left running" if fate == RUNNING else ""
+        return f"{leaves} is {'stopped and ' if fate == RETURNS else ''}{change}{sequel}"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return f"the voters are now {join_names(evidence['voters'])}"

@@ -85,7 +85,7 @@ def notes(row: FailoverRow) -> str:
         f"{plural(row.counts[outcome], 'round')} {text}" for outcome, text in _OUTCOMES.items() if outcome in row.counts
     ]
     overlaps = sum(map(bool, sample(row.rounds, "overlap")))
-    return "; ".join([f"overlap in {plural(overlaps, 'round')}"] * bool(overlaps) + leader_kept + others)
+    return "; ".join(([f"overlap in {plural(overlaps, 'round')}"] if overlaps else []) + leader_kept + others)
 
 
 def change(sample: Comparison) -> str:

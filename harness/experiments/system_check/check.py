@@ -67,7 +67,7 @@ class SystemCheck(msgspec.Struct, frozen=True, kw_only=True):
             shown = _varied(server.lines, shown_max)
             for line in shown:
                 yield f"  line {line.number}: {line.meaning}" + (
-                    f"   <- {', '.join(line.matches)}" * bool(line.matches)
+                    f"   <- {', '.join(line.matches)}" if line.matches else ""
                 )
                 yield f"    | {line.text}"
             if len(shown) < len(server.lines):

@@ -41,7 +41,7 @@ class Podman:
     """Podman with one runtime.  Its manager `systemd` is never tried: systemd is outside of the lab's namespaces."""
 
     def __init__(self, runtime: str, *, cgroups: bool) -> None:
-        self.name = f"podman with {runtime}" + " and cgroupfs" * cgroups
+        self.name = f"podman with {runtime}" + (" and cgroupfs" if cgroups else "")
         self.programs = ("podman", runtime)
         self.cgroups = cgroups
         private = f"{runtime}{cgroups:d}"  # a failed trial must not be in the way of the next

@@ -113,7 +113,7 @@ class Recipe:
         """The name of its image."""
         disk = (KERNEL, DISK_SIZE, INIT_SCRIPT) if self.boots else ()
         everything = repr((_MMDEBSTRAP, PACKAGES, self.release, self.packages, disk))
-        parts = ["vm-" * self.boots + self.release, *self.packages]
+        parts = [("vm-" if self.boots else "") + self.release, *self.packages]
         return "+".join(parts) + "-" + hashlib.sha256(everything.encode()).hexdigest()[:12]
 
     @property

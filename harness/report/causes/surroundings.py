@@ -34,6 +34,6 @@ def around(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
         *ops[2:],
     ]
     names = join_names([f"{fault.id} ({fault.kind})" for fault in faults]) if faults and proof else ""
-    when = f", {'with' if during else 'after'} {names}{' in force' * bool(during)}" if names else ""
+    when = f", {'with' if during else 'after'} {names}{' in force' if during else ''}" if names else ""
     whose = "Your" if violation.code.startswith(PREFIX) else "The"
     return Diagnosis(f"{whose} promise {violation.promise} broke{when}", lines if proof else [], (since, until))

@@ -87,7 +87,7 @@ def checked_tier(
             "\n".join([problem, *failures, *samples]),
             where=_shown(path),
             remedy=f"{describe} fill in `members` and [patterns], or `init` if a command has to form the cluster."
-            + " But first see why a service exited." * bool(failures),
+            + (" But first see why a service exited." if failures else ""),
         )
     if not (tier.format.standing_leader or tier.leaders or file.init):
         raise UsageError(

@@ -156,7 +156,7 @@ def rule_of(key: str, value: object) -> tuple[str, Rule]:
     text = str(value).upper().removeprefix("CAP_") if key == "cap_add" else str(value)
     for name, pattern, rule in _RULES:
         if f"{key}.".startswith(f"{name}.") and (not pattern or fnmatchcase(text, pattern)):
-            return name.lstrip("/") + f": {text}" * bool(pattern), rule
+            return name.lstrip("/") + (f": {text}" if pattern else ""), rule
     return key.lstrip("/"), UNKNOWN
 
 

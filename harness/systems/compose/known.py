@@ -131,7 +131,7 @@ def _nats(servers: Servers) -> AssumedTable:
         ports=tuple(sorted(set(ports["route"].values()))),
         client_ports=ports["client"],
         status_ports={name: int(match[1]) for name, match in monitors.items() if match},
-        no_clients=_LOCKED if not is_open else "a stream has at most 5 replicas" * (len(servers) > 5),
+        no_clients=_LOCKED if not is_open else ("a stream has at most 5 replicas" if len(servers) > 5 else ""),
     )
 
 

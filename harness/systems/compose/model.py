@@ -170,7 +170,7 @@ class Model(_Table, frozen=True):
         """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
         entry = self.services[service]
         for mount in entry.volumes:
-            yield "volumes", mount, Content(file=mount.source * (mount.type == "bind"))
+            yield "volumes", mount, Content(file=mount.source if mount.type == "bind" else "")
         for text in entry.tmpfs:
             yield "tmpfs", Mount("tmpfs", text.partition(":")[0]), Content()
         tables = (
@@ -248,7 +248,7 @@ def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]
                 target=target_of(mount),
                 source=source,
                 files=tree,
-                name=label * is_shared,
+                name=label if is_shared else "",
                 read_only=mount.read_only,
                 tmpfs=mount.type == "tmpfs",
             )

@@ -146,7 +146,7 @@ def _catalog_file(file: SystemFile) -> Path | None:
 
 
 def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
-    """Rule 3: further `ServerSpec.files`."""
+    """The scripts of its system in the catalog, as further `ServerSpec.files` (rule 3)."""
     if (path := _catalog_file(file)) is None:
         return {}
     entries = schema.read_document(path)["files"].items()
@@ -270,7 +270,7 @@ class ComposeSystem(TomlSystem):
         )
 
     def _claims(self, profile: Profile) -> list[PromiseClaim]:
-        """Rules 1 and 2."""
+        """The claims that the members' logs and their known timeouts let us judge (rules 1 and 2)."""
         result: Iterable[PromiseClaim] = profile.claims
         if self._format is not None:
             lacking: set[Need] = {"disk", "internals", "votes"}
@@ -305,7 +305,7 @@ class ComposeSystem(TomlSystem):
                 for key, value in self._assumed.settings.items()
                 if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
             ]
-            yield f"they are {self._format.title}" + f", with {join_names(timeouts)}" * bool(timeouts)
+            yield f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
             for claim in profile.claims:
                 if claim.kind == "within":
                     yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"

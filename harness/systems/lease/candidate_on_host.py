@@ -542,7 +542,7 @@ class Reader:
             os.write(self._heartbeats, b"\n")
 
     def _clean_up(self) -> None:
-        """Rule 3."""
+        """Close the terminal, so that each keeper ends its daemons (rule 3)."""
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         kill_all(descendants)
         lock = open_lock(self._commands)

@@ -186,7 +186,7 @@ def _claim_problems(file: LeaseFile) -> Iterator[Problem]:
         if promise not in promises:
             yield Problem("claims", promise, f"candidates make no such promise{toml.did_you_mean(promise, promises)}")
         elif claim not in allowed and not (promise == "takeover" and 0 < (file.takeover_s or 0) <= 86_400):
-            words = ['a bound such as "20s"'] * (promise == "takeover") + [f'"{word}"' for word in allowed]
+            words = (['a bound such as "20s"'] if promise == "takeover" else []) + [f'"{word}"' for word in allowed]
             yield Problem("claims", promise, f"needs {' or '.join(words)}, not {toml.describe_value(claim)}")
     if file.store == NO_STORE and file.claims.get("lease-expiry") == "always":
         yield Problem("claims", "lease-expiry", "needs a store, from which a candidate can be cut off")

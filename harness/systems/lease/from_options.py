@@ -167,7 +167,7 @@ def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, P
     scripts: dict[str, Path] = {}
     builds: dict[str, Path] = {}
     for name, path in paths.items():
-        inside = _small_folder(path) if path.is_dir() else [path] * is_script(path)
+        inside = _small_folder(path) if path.is_dir() else ([path] if is_script(path) else [])
         is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
         if inside and not is_private:
             scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
@@ -206,9 +206,8 @@ def _link(label: str, name: str) -> str:
     if name == ".":
         return f"ln -sfn {{programs}}/{label}/* ."
     folder = os.path.dirname(name)
-    return (
-        f"mkdir -p -- {shlex.quote(folder)}; " * bool(folder) + f"ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
-    )
+    mkdir = f"mkdir -p -- {shlex.quote(folder)}; " if folder else ""
+    return f"{mkdir}ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
 
 
 def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:

@@ -125,7 +125,7 @@ class LeaseSystem:
                 detection_s=store.timing.silence_s,
                 typical_boot_s=store.timing.typical_boot_s,
                 boot_bound_s=boot_s,
-                lookups=longest_lookups([file.lookups, *[store.timing.lookups] * bool(self.store.system)]),
+                lookups=longest_lookups([file.lookups, *([store.timing.lookups] if self.store.system else [])]),
                 run_s=lease_storm.default_s(terms.duration_s, file.store_count),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),

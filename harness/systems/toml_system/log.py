@@ -278,7 +278,7 @@ class PatternLogParser:
             yield from self._report(replace(report, at=at))
 
     def _doubt_unknown_leader(self, report: StateReport) -> StateReport:
-        """Rule 6."""
+        """Mark a state as `assumed` if the name of its leader may mean "nobody" (rule 6)."""
         if report.role != "FOLLOWING" or report.leader is None:
             return report
         is_known = self._resolve(report.leader) is not None

@@ -298,7 +298,7 @@ class PatternReader:
             yield report
 
     def _is_new_process(self, group: str | None) -> bool:
-        """Rule 5."""
+        """Whether the start of this group means that the process has started (rule 5)."""
         return group is None or not self._last or (group in self._last and self._last[group].role == "LEADING")
 
     def _start(self, at: HostTime) -> ProcessStarted:
@@ -336,7 +336,7 @@ class PatternReader:
             yield from self._hear(name, at)
 
     def _check_gap(self, at: HostTime) -> None:
-        """Rule 3."""
+        """Forget the recent lines after a gap, in which others may be missing (rule 3)."""
         before, self._state_line_at = self._state_line_at, at
         if not _is_soon(at, before):
             self._recent.clear()
@@ -344,7 +344,7 @@ class PatternReader:
                 parser.log.skip()
 
     def _hear(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
-        """Rule 4."""
+        """Let a server that does not lead follow the leader that it has heard of (rule 4)."""
         if group not in self._hearsay or (group in self._last and self._last[group].role == "LEADING"):
             return
         leader, heard_at = self._hearsay.pop(group)
@@ -356,7 +356,7 @@ class PatternReader:
                 yield from self._changed(report, group, at) if isinstance(report, StateReport) else ()
 
     def _miss(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
-        """Rule 10."""
+        """Take a follower's leader away, because a request has found none (rule 10)."""
         last, is_late = self._last.get(group), _is_soon(at, self._changed_at, LATE_S)
         if group in self._parsers and (last is None or (last.role == "FOLLOWING" and last.leader and not is_late)):
             for report in self._parsers[group].apply(Update(("misses",), "no_leader")):

@@ -444,11 +444,11 @@ def _field_problems(key: str, names: list[str], noun: str) -> Iterator[str]:
     allowed = _ALL_FIELDS[key]
     for name in names:
         if name not in allowed:
-            choices = "when, " * (noun == "key") + (" and ".join(allowed) or "nothing else")
+            choices = ("when, " if noun == "key" else "") + (" and ".join(allowed) or "nothing else")
             yield f"has a {noun} {name!r}; it may have {choices}"
     needed = [name for name in allowed if name != "scope"]
     if key in _NEEDS_ALL and set(needed) - set(names):
-        yield f"needs the {noun}{'s' * (len(needed) > 1)} {' and '.join(needed)}: {_NEEDS_ALL[key]}"
+        yield f"needs the {noun}{'s' if len(needed) > 1 else ''} {' and '.join(needed)}: {_NEEDS_ALL[key]}"
 
 
 def _expression_problem(text: str) -> str:

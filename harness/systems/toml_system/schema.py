@@ -127,7 +127,7 @@ def log_formats() -> dict[str, Path]:
 
 
 def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.Document:
-    """Rule 4."""
+    """The document, with the patterns of the `log_format` that it names (rule 4)."""
     name = document.get("log_format")
     if not (name and isinstance(name, str)):
         return document

@@ -199,7 +199,7 @@ class ServerState:
         self._log_is_newer |= self._state != before
 
     def _is_stale(self, line: Update) -> bool:
-        """Rule 8."""
+        """Whether the line only quotes an epoch that is over (rule 8)."""
         state = self._state
         if line.role in (None, "leads") or line.epoch is None or line.interrupted or line.highest_epoch >= self._epoch:
             return False

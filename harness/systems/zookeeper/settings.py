@@ -94,7 +94,7 @@ def server_line(settings: ZooKeeperSettings, node: Node, observes: bool, *, with
     """A member's line in a configuration.  `reconfig` wants the address for clients in it."""
     peers = f"{node.peer_name}:{settings.quorum_port}:{settings.election_port}"
     client = f";{node.address if node.address.startswith('127.') else '0.0.0.0'}:{settings.client_port}"
-    return f"server.{node.sid}={peers}:{'observer' if observes else 'participant'}{client * with_client}"
+    return f"server.{node.sid}={peers}:{'observer' if observes else 'participant'}{client if with_client else ''}"
 
 
 def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: Mapping[str, str]) -> bytes:
