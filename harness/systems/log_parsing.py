@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -205,7 +206,7 @@ def go_duration_s(text: str) -> float | None:
     (62.5, 0.25)
     """
     parts = _GO_DURATION.findall(text[:LENGTH_MAX])
-    return sum(float(number) * _UNITS_S[unit] for number, unit in parts) if parts else None
+    return math.fsum(float(number) * _UNITS_S[unit] for number, unit in parts) if parts else None
 
 
 class SymptomLimiter:

@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Document
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose import guess, known, recognition
+from onethrone.harness.systems.compose import guess, knowledge, recognition
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import members_of, project_of
 from onethrone.harness.systems.containers import Service
@@ -40,7 +40,7 @@ class Recognized(msgspec.Struct, frozen=True):
     @property
     def lacks_something(self) -> bool:
         """Whether other servers of this system could have had bounds or clients that these have not."""
-        return self.system in known.INSPECTORS and bool(self.assumed.no_bounds or self.assumed.no_clients)
+        return bool(knowledge.of(self.system).inspect and (self.assumed.no_bounds or self.assumed.no_clients))
 
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None:
@@ -133,9 +133,9 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str,
     """What to add to the file.  `servers` has the process of each of the tier's services, or why there is none."""
     name, running = tier.format.name, {key: one for key, one in servers.items() if isinstance(one, RunningServer)}
     lost = [f"{service} could not be inspected ({why})" for service, why in servers.items() if isinstance(why, str)]
-    assumed = known.unknown(lost[0]) if lost else known.inspect(name, running)
+    assumed = knowledge.unknown(lost[0]) if lost else knowledge.inspect(name, running)
     if not assumed.ports:
-        assumed = msgspec.structs.replace(assumed, ports=known.common_ports(running))
+        assumed = msgspec.structs.replace(assumed, ports=knowledge.common_ports(running))
     notes = [f"{log.name} only observes, so no fault hits it" for log in tier.observers]
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"

@@ -17,10 +17,10 @@ from msgspec import Meta, field
 
 from onethrone.harness.systems.compose.mounts import Tree
 from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
+from onethrone.harness.systems.log_parsing import go_duration_s
 
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""
-_UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 _POLICIES = {"none": "no", "any": "always"}
 
 Name = Annotated[str, Meta(pattern=r"^\w[\w.-]{0,199}\Z")]
@@ -280,13 +280,8 @@ def _health_check(check: _Check) -> HealthCheck | None:
         return None
     return HealthCheck(
         test=("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words),
-        interval_s=_seconds(check.interval) or 30.0,
-        timeout_s=_seconds(check.timeout) or 30.0,
+        interval_s=go_duration_s(check.interval) or 30.0,
+        timeout_s=go_duration_s(check.timeout) or 30.0,
         retries=check.retries or 3,
-        start_period_s=_seconds(check.start_period),
+        start_period_s=go_duration_s(check.start_period) or 0,
     )
-
-
-def _seconds(text: str) -> float:
-    """A duration as Go prints it, such as "1m30s"."""
-    return sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(r"(\d+\.?\d*)([muµn]?s|[hm])", text))

@@ -19,7 +19,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from onethrone.harness.systems.compose import guess, known
+from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.log_envelopes import parse_record
 from onethrone.harness.systems.log_formats import LogFormat, MessageReader, Record, ServerNames
@@ -42,7 +42,7 @@ class _Reading:
     may_vote: bool = False
 
     def read(self, record: Record) -> None:
-        self.may_vote = self.may_vote or bool(re.search(known.VOTER_LINES.get(self.format.name, ""), record.line))
+        self.may_vote = self.may_vote or bool(re.search(knowledge.of(self.format.name).voter_line, record.line))
         for report in self.reader.read(record, HostTime()):
             if isinstance(report, StateReport):
                 self.roles[report.group] = report.role
@@ -99,7 +99,7 @@ class ServiceLog:
     def group(self) -> str | None:
         """The group that all servers are in, or else the first."""
         roles = self._reading.roles if self._reading else {}
-        return known.WHOLE_CLUSTER.get(self.format.name if self.format else "") or next(iter(roles), None)
+        return knowledge.of(self.format.name if self.format else "").common_group or next(iter(roles), None)
 
     @property
     def role(self) -> Role | None:

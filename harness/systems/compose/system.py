@@ -34,7 +34,7 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.harness.systems import attached, notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
-from onethrone.harness.systems.compose import guess, known
+from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
 from onethrone.harness.systems.containers import Container
@@ -141,7 +141,7 @@ def formats() -> list[LogFormat]:
 
 def _catalog_file(file: SystemFile) -> Path | None:
     """Its system's file in the catalog, if the members answer that file's poll."""
-    answers = file.system in known.INSPECTORS and file.assumed is not None and not file.assumed.no_bounds
+    answers = knowledge.of(file.system).inspect and file.assumed is not None and not file.assumed.no_bounds
     return registry.file_of(file.system) if answers else None
 
 
@@ -321,11 +321,11 @@ class ComposeSystem(TomlSystem):
         server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
         if (built_in := self._built_in(host)) is None:
             return replace(server, files={**server.files, **_catalog_scripts(file)})
-        base, assumed = built_in.server(host), self._assumed
+        base, assumed, known = built_in.server(host), self._assumed, knowledge.of(file.system)
         if not (assumed.no_clients or file.clients):
-            server = _with_commands_of(base, server, steps_down=file.system in known.STEP_DOWN_OPENLY)
+            server = _with_commands_of(base, server, steps_down=known.steps_down)
         port = assumed.status_ports.get(one.name)
-        status = port and (partial(known.STATUS[file.system], port) if file.system in known.STATUS else base.status)
+        status = port and (partial(known.status, port) if known.status else base.status)
         return replace(
             server,
             command=replace(own.command, clock=base.command.clock),
@@ -344,7 +344,7 @@ class ComposeSystem(TomlSystem):
     def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
         if self._format is not None and not self._file.sources("leads"):
             new_reader = partial(self._format.reader, self._members[host].name)
-            starts_once = self._format.name not in known.RESTARTS_ITSELF
+            starts_once = not knowledge.of(self._format.name).restarts_itself
             create = partial(MemberLogParser, new_reader, self._assumed.group, starts_once=starts_once)
         return super()._parser(host, create)
 

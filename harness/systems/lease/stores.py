@@ -1,7 +1,7 @@
 """The stores in which candidates keep a lease.  docs/leases.md lists them.
 
 The model.  A store is an ordinary system, with a description of how candidates use it: `AsStoreTable`.  A TOML system
-has that in its table `[as_store]`, and `_PLUG_INS` has it for the systems that are written in Python.  Every key has a
+has that in its table `[as_store]`, and a system in Python in the file `as_store.toml` of its folder.  Every key has a
 default, so any system can be a store.  The files in `store_files` describe systems that we run only as stores.
 
 The rules:
@@ -44,20 +44,8 @@ from onethrone.harness.systems.toml_system.tables import AsStoreTable
 NONE = "none"
 FILES = Path(__file__).with_name("store_files")
 
-_PLUG_INS = {
-    # The shortest session is two ticks.  The limits are long enough for a JVM on a busy host.
-    "zookeeper": AsStoreTable(
-        settings={"tick_ms": 500, "init_limit": 10, "sync_limit": 4, "max_notification_interval_ms": 1000}
-    ),
-    # This is the newest release on conda-forge, so the hosts need nothing.
-    "etcd": AsStoreTable(
-        settings={"version": "3.4.16", "pre_vote": True}, shortest_lease_s=2, env={"ETCDCTL_ENDPOINTS": "{urls}"}
-    ),
-}
-_DESCRIPTIONS = {
-    "zookeeper": "Apache ZooKeeper, as installed on the hosts (Debian: zookeeper).",
-    "etcd": "etcd from conda-forge.",
-}
+_TABLE_FILES = {file.parent.name: file for file in Path(__file__).parents[1].glob("*/as_store.toml")}
+"""By the name of a system in Python.  The first line of each is a comment that describes the store."""
 _WITHOUT_STORE = AsStoreTable(lease_s=4.0, takeover_leases=2.0)
 """VRRP takes over after four advertisements, which are a second apart."""
 
@@ -130,14 +118,16 @@ class Store:
 
 def names() -> tuple[str, ...]:
     """The built-in stores.  Any other system can be a store, too."""
-    return (*sorted({*_PLUG_INS, *_own_files()}), NONE)
+    return (*sorted({*_TABLE_FILES, *_own_files()}), NONE)
 
 
 def describe(name: str) -> str:
     """One line about a built-in store."""
     if name == NONE:
         return "No store: the candidates talk to each other, as in VRRP."
-    return _DESCRIPTIONS.get(name) or registry.load(_system_name(name)).__doc__ or name
+    if name in _TABLE_FILES:
+        return _TABLE_FILES[name].read_text(encoding="utf-8").splitlines()[0].removeprefix("# ")
+    return registry.load(_system_name(name)).__doc__ or name
 
 
 def _own_files() -> dict[str, Path]:
@@ -154,7 +144,9 @@ def create(text: str, ensemble: Ensemble) -> Store:
     spec = notation.parse(text)
     name = _system_name(spec.name)
     file = registry.file_of(name)
-    table = schema.read(file).as_store if file else _PLUG_INS.get(name, AsStoreTable())
+    table = schema.read(file).as_store if file else AsStoreTable()
+    if name in _TABLE_FILES:
+        table = msgspec.toml.decode(_TABLE_FILES[name].read_bytes(), type=AsStoreTable)
     if len(ensemble.nodes) > 1 and not table.replicated:
         raise UsageError(
             f"the store {spec.name} runs on one server only, not on {len(ensemble.nodes)}",

@@ -45,7 +45,7 @@ from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import toml
 from onethrone.harness.systems import log_formats
 from onethrone.harness.systems.log_formats import Record, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
@@ -88,8 +88,6 @@ _ASIDES = ("led-before", "primary")
 _SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
 _CLUSTER_PLACEHOLDER = re.compile(r"(?<!\$)\{(first|count|peers|others|programs)\}")
 _HEX_ID, _IP_ADDRESS = re.compile(r"[0-9a-f-]{16,}"), re.compile(r"\d+(\.\d+){3}(:\d+)?")
-_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|us|µs|ns|$)")
-_UNIT_S = {"h": 3600, "m": 60, "s": 1, "": 1, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
 
 
 def load(path: Path, run_as: str = "") -> FileLogFormat:
@@ -392,5 +390,5 @@ def _captured(matches: Mapping[str, Captures], key: str, field: str) -> str:
 
 def _duration_s(captures: Captures) -> float | None:
     """Seconds, from milliseconds or from a text such as `2.5`, `500ms` or `1m2.5s`."""
-    parts = _DURATION.findall(f"{captures['ms']}ms" if "ms" in captures else captures.get("duration", ""))
-    return math.fsum(float(number) * _UNIT_S[unit] for number, unit in parts) if parts else None
+    text = f"{captures['ms']}ms" if "ms" in captures else captures.get("duration", "")
+    return go_duration_s(f"{text}s" if text[-1:].isdigit() else text)

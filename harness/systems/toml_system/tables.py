@@ -197,7 +197,7 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AssumedTable(msgspec.Struct, frozen=True):
-    """What a first boot of a Compose file showed (`harness.systems.compose.known`).  Onethrone writes this table."""
+    """What a first boot of a Compose file showed (`harness.systems.compose.knowledge`).  Onethrone writes it."""
 
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings of the built-in system that match the members' own, such as their timeouts."""

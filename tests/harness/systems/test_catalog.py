@@ -52,7 +52,7 @@ def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
         assert create(file.stem, count).server(f"n{count}").read_files()
 
 
-@pytest.mark.parametrize("script", sorted(registry.CATALOG.glob("*.py")), ids=lambda script: script.name)
+@pytest.mark.parametrize("script", sorted(registry.CATALOG.glob("[a-z]*.py")), ids=lambda script: script.name)
 def test_a_script_is_used_and_has_the_syntax_of_python_3_9(script: Path) -> None:
     assert any(f'"{script.name}"' in file.read_text() for file in FILES)
     ast.parse(script.read_text(), feature_version=(3, 9))

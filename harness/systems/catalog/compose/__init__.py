@@ -1,0 +1,1 @@
+"""What we know of these systems in a Compose file (`harness.systems.compose.knowledge`)."""

@@ -1,0 +1,94 @@
+"""What we have to know of a system to test it in a Compose file, above all how to read its timeouts and ports.
+
+The model.  An image may turn any variable into any flag or file, so the Compose file does not say what a timeout is.
+The running server does, in its log, its configuration or its status.  The result is the table `[assumed]`.
+A built-in system has its `KNOWLEDGE` in `compose.py` of its folder, and one of the catalog in `catalog/compose/`.
+
+The rules:
+
+1.  Where the members differ, the longest timeout counts.
+2.  Without the timeouts there are no bounds: promises about time are measured, and not judged.
+3.  The built-in clients are used only if every member lets them in without TLS or a password.
+"""
+
+from __future__ import annotations
+
+import importlib
+import re
+from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any, NamedTuple, cast
+
+from onethrone.harness import HostError, UsageError
+from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
+from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.systems.toml_system.tables import AssumedTable
+from onethrone.harness.workloads.interface import Connect
+
+Servers = Mapping[str, RunningServer]
+"""By the names of their services."""
+
+LOCKED = "its servers do not let a client in without TLS or a password"
+
+
+class Knowledge(NamedTuple):
+    """What is special about one system.  The defaults are for a system of which we can only read the log."""
+
+    inspect: Callable[[Servers], AssumedTable] | None = None
+    """Reads the timeouts and ports from the servers of a first boot.  Raises UsageError and HostError."""
+    voter_line: str = ""
+    """The pattern of a line that only a server with a vote logs.  Without it, any server with a role has a vote."""
+    restarts_itself: bool = False
+    """Whether one process may log several starts."""
+    common_group: str | None = None
+    """In a system with many leaders, the group that all servers are in."""
+    status: Callable[[int, Connect, float], list[StateReport]] | None = None
+    """Replaces its `ServerSpec.status`, and first takes a port."""
+    steps_down: bool = False
+    """Whether its `ServerSpec.step_down` works wherever its clients do."""
+
+
+@cache
+def of(system: str) -> Knowledge:
+    """What we know of the system or log format with this name."""
+    folder = Path(__file__).parents[1]
+    modules = {file.parent.name: f"{file.parent.name}.compose" for file in folder.glob("*/compose.py")}
+    modules |= {file.stem: f"catalog.compose.{file.stem}" for file in folder.glob("catalog/compose/[a-z]*.py")}
+    if system not in modules:
+        return Knowledge()
+    return cast(Knowledge, importlib.import_module(f"onethrone.harness.systems.{modules[system]}").KNOWLEDGE)
+
+
+def inspect(system: str, servers: Servers) -> AssumedTable:
+    """What the members and observers of one cluster show.  A server that cannot be read leaves the bounds unknown."""
+    if (read := of(system).inspect) is None:
+        return unknown("Onethrone has no formula for this system's timeouts", "Onethrone has no client for it")
+    try:
+        return read(servers)
+    except (UsageError, HostError) as error:
+        return unknown(f"its configuration could not be read ({str(error.message).splitlines()[0]})")
+
+
+def unknown(why: str, no_clients: str = "") -> AssumedTable:
+    """The table of a cluster whose bounds are unknown, and which gets no built-in clients (rule 2)."""
+    return AssumedTable(no_bounds=why, no_clients=no_clients or why)
+
+
+def log_of(server: RunningServer) -> str:
+    """The most recent lines of its log, as one text."""
+    return "\n".join(server.backlog())
+
+
+def logged_by_each(servers: Servers, pattern: str, what: str) -> dict[str, Any]:
+    """What the pattern last captures in each server's log.  Raises UsageError if a log lacks it."""
+    matches = {name: re.findall(pattern, log_of(server)) for name, server in servers.items()}
+    if lacking := [name for name in matches if not matches[name]]:
+        raise UsageError(f"{lacking[0]} does not log {what}")
+    return {name: values[-1] for name, values in matches.items()}
+
+
+def common_ports(servers: Servers) -> tuple[int, ...]:
+    """The ports on which all servers listen.  Those of their peers are among them."""
+    every = [server.listens for server in servers.values()]
+    return tuple(sorted(frozenset.intersection(*every))[:PORTS_MAX]) if every else ()

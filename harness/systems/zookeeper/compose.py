@@ -1,0 +1,27 @@
+"""ZooKeeper in a Compose file."""
+
+from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, unknown
+from onethrone.harness.systems.toml_system.tables import AssumedTable
+from onethrone.harness.systems.zookeeper import attach
+
+
+def _inspect(servers: Servers) -> AssumedTable:
+    configured = attach.configured(servers)
+    if configured.groups:
+        return unknown("its quorums are hierarchical")
+    configs = {name: attach.config_of(server) for name, server in servers.items()}
+    unsynced = any(config.get("forceSync") == "no" for config in configs.values()) or any(
+        "-Dzookeeper.forceSync=no" in server.argv for server in servers.values()
+    )
+    timings = [attach.timing(servers[name], configs[name]) for name in servers]
+    return AssumedTable(
+        settings={key: max(timing[key] for timing in timings) for key in timings[0]}
+        | ({"config": "forceSync=no"} if unsynced else {}),
+        ports=tuple(sorted(configured.peer_ports)),
+        client_ports=dict(configured.client_ports),
+        status_ports={name: configured.client_ports[name] for name in configured.states},
+        no_clients="" if configured.states.keys() == servers.keys() else "its servers do not answer `srvr` without TLS",
+    )
+
+
+KNOWLEDGE = Knowledge(_inspect)
