@@ -146,6 +146,11 @@ class Injectors(Mapping[str, Injector]):
         until = time.monotonic() + STEP_DEADLINE_S * max(injector.slowness for injector in self.values())
         return {host: self._injectors[host].wait(pending, until) for host, pending in sent.items()}
 
+    def expect_all(self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float) -> None:
+        """Like `send_all`, for requests that must succeed.  Raises HostError."""
+        for answer in self.send_all(requests, deadline_s).values():
+            answer.expect()
+
     def request_all(self, do: str, deadline_s: float = 10.0, **fields: Any) -> dict[str, Answer]:
         """The same request to all hosts."""
         return self.send_all({host: {"do": do, **fields} for host in self}, deadline_s)

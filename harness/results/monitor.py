@@ -2,14 +2,10 @@
 
 The model.  Each report is written to the history as it arrives, with its time mapped to the controller's clock.  The
 monitor also feeds it to `harness.common.leaders`, since a fault aimed at "the leader" has to know who that is *now*.
-It adds a lock, and what the controller knows of processes, pauses and lost hosts.
+It adds a lock, and what the controller knows of `members`, `processes` and lost hosts.
 
 Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
 act is in `harness.results.acting`.
-
-The *members* of an instant are the hosts that may be members (`checker.membership`), less those whose removal the
-system has accepted.  So a server is one from the `invoke` of its addition on.  Only members are aimed at by role, have
-clients, and are waited for.
 
 This view aims faults and tells a person what goes on; no verdict is made from it (the checkers read the history, and
 nothing else).
@@ -19,24 +15,24 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, TypeVar
 
 import msgspec
 
 from onethrone.checker.history import Op, OpType
-from onethrone.checker.membership import LEARNER, NONE, VOTER, MemberRole, Membership
-from onethrone.checker.plural import plural
 from onethrone.checker.schema import LeaseTerms, Members, Reconfigure
 from onethrone.harness import HarnessError
 from onethrone.harness.common import signals
-from onethrone.harness.common.leaders import Leaders, Leadership, LeadershipEnd, LeadershipStart
+from onethrone.harness.common.leaders import Leaders, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.transitions import Transition, transition_of
 from onethrone.harness.results.acting import ActingCandidates, OngoingLeadership
 from onethrone.harness.results.log_index import Batch
+from onethrone.harness.results.members import CurrentMembers
+from onethrone.harness.results.processes import ProcessStates
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.state_text import describe_end, describe_reports, describe_start
 from onethrone.nemesis.targets import ClusterView
 
 _Answer = TypeVar("_Answer")
@@ -60,17 +56,7 @@ class ClusterMonitor:
         self._progress = progress
         self.epoch_word = epoch_word
         self._hosts = tuple(servers)
-        self._candidates = tuple(candidates)
-        self._spares = tuple(spares)
-        """The hosts on which no server was ever to join."""
-        self._is_removed: dict[str, bool] = {}
-        """By host that a change was about, whether the last one removed it for certain.  The latest is last."""
-        roles: dict[str, MemberRole] = dict.fromkeys(self._hosts, VOTER)
-        roles.update(dict.fromkeys(observers, LEARNER))
-        roles.update(dict.fromkeys((*self._candidates, *self._spares), NONE))
-        self.membership = Membership(roles)
-        """It follows `note_change`, and the reports `members`.  Read it in `wait`, or while holding `lock`."""
-        self._update_members()
+        self.candidates = tuple(candidates)
         self._probed = lease is not None and lease.probed
         self._acting = ActingCandidates(lease.duration_s if lease else 0.0)
         self.lock = threading.RLock()
@@ -79,18 +65,12 @@ class ClusterMonitor:
         """Number of threads that wait for a change."""
         self._leaders = Leaders()
         self.labels: dict[str, str] = {}
-        self._exits: dict[str, dict[str, Any]] = {}
-        self.stops: Counter[str] = Counter()
-        """How often the process on each host has ended."""
-        self._up: set[str] = set()
-        self._by_age = dict.fromkeys(self._servers)
-        """First the one that was started or stopped the longest ago."""
+        self.members = CurrentMembers(self._hosts, observers, self.candidates, spares, self.lock)
+        self.processes = ProcessStates(self.members.servers, self.lock)
         self._epochs: set[tuple[str | None, int]] = set()
         self._lost: set[str] = set()
         self.faults_in_force = False
         """Set by the nemesis."""
-        self._paused: dict[str, Collection[str]] = {}
-        """By fault, the servers that it may be pausing."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
@@ -103,22 +83,17 @@ class ClusterMonitor:
             host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
         )
         with self.lock:
-            is_late = f == "state" and host in self._exits and host not in self._up
+            is_late = f == "state" and self.processes.has_exited(host)
             if not is_late and (transition := transition_of(Op(index or 0, controller_ns, host, "info", f, value))):
                 self._update_leaders(transition)
             if f in ("started", "stopped"):
-                (self._up.add if f == "started" else self._up.discard)(host)
-                self._by_age.pop(host, None)
-                self._by_age[host] = None
-            if f == "stopped":
-                self._exits[host] = value if isinstance(value, dict) else {}
-                self.stops[host] += 1
-            if host in self._candidates:
+                self.processes.on_report(host, f, value)
+            if host in self.candidates:
                 self._update_candidate(host, f)
             if f == "members":
-                self.membership.on_members(host, msgspec.convert(value, Members))
-            if self._is_removed and f in ("members", "started", "stopped"):
-                self._decide()
+                self.members.membership.on_members(host, msgspec.convert(value, Members))
+            if f in ("members", "started", "stopped"):
+                self.members.decide(self.processes.running)
             if self._waiting:
                 self._changed.notify_all()
         return index
@@ -127,46 +102,23 @@ class ClusterMonitor:
         """Record an op `reconfigure`.  Raises HarnessError."""
         self._recorder.note("controller", type, "reconfigure", msgspec.to_builtins(change), error=error)
         with self.lock:
-            self.membership.on_change(type, change)
-            self._spares = tuple(host for host in self._spares if host != change.host)
-            self._is_removed.pop(change.host, None)
-            self._is_removed[change.host] = (type, change.action) == ("ok", "remove")
-            self._decide()
+            self.members.on_change(type, change)
+            self.members.decide(self.processes.running)
             self._changed.notify_all()
-
-    def _decide(self) -> None:
-        self.membership.decide(self._up)
-        self._update_members()
-
-    def _update_members(self) -> None:
-        roles = {host: self.membership.possible_roles(host) for host in self._hosts if not self._is_removed.get(host)}
-        self.electors = tuple(host for host in roles if roles[host] != {NONE})
-        """The members that elect a leader among themselves: with a lease, its store."""
-        self._servers = tuple(host for host in roles if host in self.electors or host in self._candidates)
-        self._observers = frozenset(host for host in self.electors if VOTER not in roles[host])
-
-    def is_member(self, host: str) -> bool:
-        """False for a spare host, and for a removed server.  Candidates for a lease count as members."""
-        return host in self._servers
-
-    def may_be_removed(self, host: str) -> bool:
-        """Whether a host's server is no member, or its removal is under way."""
-        with self.lock:
-            is_leaving = any((change.host, change.action) == (host, "remove") for change in self.membership.undecided)
-            return is_leaving or not self.is_member(host)
 
     def _update_candidate(self, host: str, f: str) -> None:
         if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
             self._acting.saw_wait(host, self._recorder.now())
         elif f == "lead":
             self._acting.saw_turn(host, self._recorder.now())
-        if f == "stopped" and self._exits[host].get("how") == "exit" and not self._exits[host].get("asked"):
-            self._progress.log(f"{host} exited with code {self._exits[host].get('code')}")
+        end = self.processes.last_stop(host)
+        if f == "stopped" and end.get("how") == "exit" and not end.get("asked"):
+            self._progress.log(f"{host} exited with code {end.get('code')}")
 
     def saw_act(self, host: str) -> None:
         """Acts of this candidate have just arrived, whether or not they are recorded."""
         with self.lock:
-            if host in self._exits and host not in self._up and not self._probed:  # its last lines, late
+            if self.processes.has_exited(host) and not self._probed:  # its last lines, late
                 return
             for line in self._acting.saw_act(host, self._recorder.now()):
                 self._progress.log(line)
@@ -176,7 +128,7 @@ class ClusterMonitor:
     def leaderships(self) -> list[OngoingLeadership]:
         """Which candidates act now, and since when; first the one that began last."""
         with self.lock:
-            return self._acting.leaderships(self._recorder.now()) if self._candidates else []
+            return self._acting.leaderships(self._recorder.now()) if self.candidates else []
 
     def acting(self) -> tuple[str, ...]:
         """The candidates that act now, first the one that began last."""
@@ -187,15 +139,12 @@ class ClusterMonitor:
         """The run time at which the latest act arrived."""
         return self._acting.last_act_ns
 
-    def _without_candidates(self, servers: Iterable[str]) -> tuple[str, ...]:
-        return tuple(server for server in servers if server not in self._candidates)
-
     def _with_somebody_acting(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Whether the servers among these meet the condition, and one of the candidates among them, if any, acts."""
         hosts = set(servers)
-        stores = [server for server in self.electors if server in hosts]
+        stores = [server for server in self.members.electors if server in hosts]
         with self.lock:
-            acts = hosts.isdisjoint(self._candidates) or not hosts.isdisjoint(self.acting())
+            acts = hosts.isdisjoint(self.candidates) or not hosts.isdisjoint(self.acting())
             return acts and (not stores or condition(stores))
 
     def report_lines(self, batch: Batch) -> None:
@@ -233,14 +182,10 @@ class ClusterMonitor:
     def set_paused(self, fault: str, servers: Collection[str]) -> None:
         """Record which servers a fault may be pausing from now on."""
         with self.lock:
-            self._paused[fault] = servers
+            self.processes.paused[fault] = servers
             self._acting.saw_pause(servers)
             if not servers:
-                del self._paused[fault]
-
-    def is_paused(self, server: str) -> bool:
-        with self.lock:
-            return any(server in servers for servers in self._paused.values())
+                del self.processes.paused[fault]
 
     def leader(self) -> str | None:
         """The server that leads now; with a lease, the store's."""
@@ -258,51 +203,39 @@ class ClusterMonitor:
         events = self._leaders.feed(transition)
         if transition.group is not None or not transition.is_report:  # one group of many is no news
             return
+        stores = len(self.members.electors) if self.candidates else None
         for event in events:
             if isinstance(event, LeadershipStart):
-                self._progress.log(f"{transition.host} {self._describe_start(event.leadership)}")
+                self._progress.log(f"{transition.host} {describe_start(event.leadership, self.epoch_word, stores)}")
             elif isinstance(event, LeadershipEnd) and not transition.established:
-                self._progress.log(f"{transition.host} {self._describe_end(transition)}")
-
-    def _describe_start(self, leadership: Leadership) -> str:
-        epoch = "" if leadership.epoch is None else f" {self.epoch_word} {leadership.epoch}"
-        if not self._candidates:
-            return f"leads{epoch}"
-        return "serves as the store" if len(self.electors) == 1 else f"leads the store{epoch and ' in' + epoch}"
-
-    def _describe_end(self, state: Transition) -> str:
-        """What the first state after a leadership says about its end."""
-        if state.role == "LEADING":
-            return "no longer shows whether it leads"
-        what = "leading"
-        if self._candidates:
-            what = "serving as the store" if len(self.electors) == 1 else "leading the store"
-        return f"stopped {what}: {state.reason}" if state.reason else f"stopped {what}"
+                self._progress.log(f"{transition.host} {describe_end(transition, stores)}")
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
         with self.lock:
             leader, elected = self._leaders.leader(), self._leaders.elected
             view = ClusterView(
-                servers=self._servers,
+                servers=self.members.servers,
                 leader=leader,
-                elected=elected if elected in self._up else None,
+                elected=elected if elected in self.processes.running else None,
                 previous_leaders=tuple(name for name in self._leaders.past if name != leader),
-                observers=self._observers,
-                down=frozenset(self._servers) - self._up,
+                observers=self.members.observers,
+                down=frozenset(self.members.servers) - self.processes.running,
                 broken=frozenset(broken),
-                by_age=tuple(self._by_age),
-                spares=self._spares,
-                removed=tuple(host for host in reversed(self._is_removed) if host not in self._servers),
+                by_age=tuple(self.processes.by_age),
+                spares=self.members.spares,
+                removed=self.members.removed(),
             )
-            return self._with_candidates(view) if self._candidates else view
+            return self._with_candidates(view) if self.candidates else view
 
     def _with_candidates(self, view: ClusterView) -> ClusterView:
-        running = [host for host in self._candidates if host in self._up and not self.is_paused(host)]
+        running = [
+            host for host in self.candidates if host in self.processes.running and not self.processes.is_paused(host)
+        ]
         acted = self._acting.acted
         return msgspec.structs.replace(
             view,
-            candidates=self._candidates,
+            candidates=self.candidates,
             acting=self.acting(),
             acted=tuple(sorted(acted, key=acted.__getitem__, reverse=True)),
             waiting=tuple(self._acting.waiting(running, self._recorder.now())),
@@ -346,13 +279,13 @@ class ClusterMonitor:
     def reports(self, server: str) -> dict[str | None, Transition | None]:
         """The server's last report on each of its groups; None where it has made none since it started."""
         with self.lock:
-            groups, reports = self._leaders.groups(self.electors), self._leaders.reports(server)
+            groups, reports = self._leaders.groups(self.members.electors), self._leaders.reports(server)
             return {group: reports.get(group) for group, members in groups.items() if server in members}
 
     def reports_to_confirm(self, server: str) -> dict[str | None, Transition | None]:
         """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
         with self.lock:
-            groups = self._leaders.groups(self.electors)
+            groups = self._leaders.groups(self.members.electors)
             return {
                 group: report
                 for group, report in self.reports(server).items()
@@ -361,13 +294,13 @@ class ClusterMonitor:
 
     def silent(self, servers: Iterable[str]) -> list[str]:
         """Those of these servers that have reported no state since they started.  Candidates have none to report."""
-        servers = self._without_candidates(servers)
+        servers = [server for server in servers if server not in self.candidates]
         with self.lock:
             return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
 
     def _only_implied(self) -> bool:
         """Whether no server has led, and every state is one that a parser gives a server that has said nothing."""
-        states = [state for server in self._servers for state in self._leaders.reports(server).values()]
+        states = [state for server in self.members.servers for state in self._leaders.reports(server).values()]
         return not self._leaders.past and all(state.implied for state in states)
 
     def absent(self) -> set[str]:
@@ -377,34 +310,19 @@ class ClusterMonitor:
         """
         with self.lock:
             leaders = self._leaders
-            gone = {server for server in self._servers if server not in self._up or server in self._lost}
+            gone = {
+                server
+                for server in self.members.servers
+                if server not in self.processes.running or server in self._lost
+            }
             absent = set(gone)
-            for group, members in leaders.groups(self.electors).items():
+            for group, members in leaders.groups(self.members.electors).items():
                 leader = leaders.leader(group)
                 for host in members:
                     serves = leader is not None and leader not in gone and leaders.serves_under(leader, host, group)
                     if not serves or leaders.reports(host)[group].assumed:
                         absent.add(host)
             return absent
-
-    def all_running(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have said that they started, and run."""
-        return self._up.issuperset(servers)
-
-    def all_exited(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have ended.  Before the first fault nobody starts them again."""
-        with self.lock:
-            return all(server in self._exits and server not in self._up for server in servers)
-
-    def last_stop(self, server: str) -> dict[str, Any]:
-        """The value of its latest op `stopped`.  Empty if it has none."""
-        return self._exits.get(server, {})
-
-    def exit_code(self, server: str) -> int | None:
-        """The code with which a server that is not running has exited; None for any other."""
-        with self.lock:
-            end = {} if server in self._up else self._exits.get(server, {})
-        return end.get("code") if end.get("how") == "exit" else None
 
     def describe(self, servers: Iterable[str]) -> str:
         """The last state of each server: "n1 follows server 3, n2 does not run (exit 254)"."""
@@ -414,36 +332,15 @@ class ClusterMonitor:
     def unknown_leaders(self) -> dict[str, str]:
         """By host, the leader that it names, if that is no server of the run."""
         with self.lock:
-            reports = [report for server in self._servers for report in self._leaders.reports(server).values()]
+            reports = [report for server in self.members.servers for report in self._leaders.reports(server).values()]
         return {report.host: report.unknown_leader for report in reports if report.unknown_leader is not None}
 
     def _describe_server(self, server: str) -> str:
-        if server not in self._up:
-            end = self._exits.get(server)
-            return "was never started" if end is None else f"does not run ({end.get('how')} {end.get('code')})"
-        if server in self._candidates:
+        if self.processes.has_exited(server):
+            end = self.processes.last_stop(server)
+            return f"does not run ({end.get('how')} {end.get('code')})"
+        if server not in self.processes.running:
+            return "was never started"
+        if server in self.candidates:
             return "acts" if server in self.acting() else "runs, and does not act"
-        return _describe_reports(self._leaders, server)
-
-
-def _describe_reports(leaders: Leaders, server: str) -> str:
-    states = leaders.reports(server)
-    unreported = [group for group, members in leaders.members.items() if server in members and group not in states]
-    if states and unreported:
-        return f"has reported nothing on {plural(len(unreported), 'group')} (the first is {unreported[0]})"
-    if len(states) > 1:
-        looking = sum(state.role == "LOOKING" for state in states.values())
-        return f"has no leader in {looking} of {plural(len(states), 'group')}"
-    return _describe_state(next(iter(states.values()), None))
-
-
-def _describe_state(state: Transition | None) -> str:
-    if state is None or state.implied:
-        return "has reported nothing"
-    if not state.may_serve:
-        return "is LOOKING" if state.role == "LOOKING" else f"is in {state.phase}"
-    if state.role == "LEADING":
-        return "leads"
-    if state.unknown_leader is not None:
-        return f"follows {state.unknown_leader!r}, which is none of the servers"
-    return "follows a leader that it does not name" if state.leader is None else f"follows server {state.leader}"
+        return describe_reports(self._leaders, server)

@@ -83,6 +83,7 @@ class AttachedDeployment(Deployment):
     ) -> None:
         super().__init__(plan, cluster, system, directory, run, monitor)
         self._attached = system
+        self.files.backlog = system.backlog
         self.intake.skewed = set(cluster.remotes)  # nobody knows the time zone of their logs
         for group in system.leader_groups:  # before the time of the first states
             if reason := self.intake.record_group(group):
@@ -99,22 +100,24 @@ class AttachedDeployment(Deployment):
         New lines wait on the host until the servers' first states are in the history.  Otherwise `started` would erase
         what such a line said, and readers do not repeat themselves.
         """
-        self._on_each_host(self._upload_files)
-        self._request_all(
+        self._cluster.on_each_host(self.installation.upload_files)
+        self._injectors.expect_all(
             {name: {"do": "start", "server": self._start_definition(name)} for name in self._injectors}, deadline_s
         )
-        pollers = {name: server.poller for name, server in self._servers.items() if server.poller}
-        self._request_all(
+        pollers = {name: server.poller for name, server in self.installation.servers.items() if server.poller}
+        self._injectors.expect_all(
             {
                 name: {
                     "do": "start",
-                    "server": _helper_definition(POLLER, pollers[name], self._release_on[name].environment(name)),
+                    "server": _helper_definition(
+                        POLLER, pollers[name], self.installation.release_on[name].environment(name)
+                    ),
                 }
                 for name in pollers
             },
             deadline_s,
         )
-        self._request_all(
+        self._injectors.expect_all(
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
             deadline_s,
         )
@@ -129,10 +132,7 @@ class AttachedDeployment(Deployment):
         self._status_poller.start()
 
     def _start_definition(self, name: str) -> dict[str, Any]:
-        return _helper_definition(LOG_STREAMER, self._servers[name], {})
-
-    def _last_lines(self, host: str) -> list[str]:
-        return [*self._attached.backlog(host), *super()._last_lines(host)]
+        return _helper_definition(LOG_STREAMER, self.installation.servers[name], {})
 
     def stop_servers(self, deadline_s: float) -> None:
         """See that every server runs as before, and stop following their logs."""

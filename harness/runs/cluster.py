@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections import ChainMap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -29,7 +29,7 @@ from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCommand
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
@@ -76,6 +76,21 @@ class Cluster:
     def hosts_with(self, backend: Backend) -> list[str]:
         """The hosts that have this back end."""
         return [host for host, of_host in self.capabilities.items() if of_host.get(backend.name) == ""]
+
+    def on_each_host(self, action: Callable[[str], object], *, raises: bool = True) -> dict[str, str]:
+        """Call `action` for all hosts at once.  Raises the first failure, or else returns the failures by host."""
+        problems: dict[str, str] = {}
+
+        def attempt(host: str) -> None:
+            try:
+                action(host)
+            except UNREACHABLE as error:
+                if raises:
+                    raise
+                problems[host] = str(error)
+
+        signals.thread_map(attempt, self.remotes, CONNECTING_AT_ONCE)
+        return problems
 
 
 @contextlib.contextmanager

@@ -137,6 +137,10 @@ class Intake:
         self._order = {host: ReportOrder() for host in servers}
         self._unmatched = UnmatchedLines({host: servers[host].identity for host in servers}, self._record_unmatched)
 
+    def log_path(self, host: str) -> str:
+        """Where on its host a server writes the log that we parse."""
+        return f"{self._directory}/{self.parsers[host].path}"
+
     def replace_server(self, host: str, server: ServerSpec) -> None:
         """A new server is about to start on the host.  The old one's identity goes on meaning that host."""
         self.parsers[host] = server.parser()
@@ -324,7 +328,7 @@ class Intake:
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             design = "; it is started again, as its system declares" if stopped.permitted_by else words
             design += "; its policy restarts it" if stopped.restarts else ""
-            context = " on its removal" if self._monitor.may_be_removed(host) else ", and we did not stop it"
+            context = " on its removal" if self._monitor.members.may_be_removed(host) else ", and we did not stop it"
             self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:

@@ -123,17 +123,17 @@ class MemberChanges:
         self._polls.stop()
 
     def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        """Like `Deployment.send_all`.  A procedure has deadlines of its own."""
+        """Like `FaultRouter.send_all`.  A procedure has deadlines of its own."""
         host, request = next(iter(requests.items()), ("", Request()))
         if request.get("by") != PROCEDURE:
-            answers = self._deployment.send_all(requests, deadline_s)
+            answers = self._deployment.faults.send_all(requests, deadline_s)
             holds = request.get("do") != "undo" and any(answer.ok for answer in answers.values())
             (self._other_faults.add if holds else self._other_faults.discard)(request.get("fault", ""))
             return answers
         if request["do"] != "undo":
             return {host: self._run(host, request, deadline_s)}
         if request["fault"] in self._away:
-            return self._deployment.send_all({host: Request(do="undo", fault=request["fault"])}, deadline_s)
+            return self._deployment.faults.send_all({host: Request(do="undo", fault=request["fault"])}, deadline_s)
         return {host: Answer(True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns(), host=host)}
 
     # ---- procedures --------------------------------------------------------------------------------------------------
@@ -170,11 +170,11 @@ class MemberChanges:
 
     def _check(self, procedure: _Procedure) -> None:
         leaves, joins, members = procedure.leaves, procedure.joins, self._members()
-        if leaves and not self._monitor.is_member(leaves):
+        if leaves and not self._monitor.members.is_member(leaves):
             raise _Abandoned(f"{leaves} is not a member")
         if members.voters == (leaves,):
             raise _Abandoned(f"{leaves} is the last voter")
-        if joins != leaves and self._monitor.is_member(joins):
+        if joins != leaves and self._monitor.members.is_member(joins):
             raise _Abandoned(f"{joins} {'may be' if role_in(members, joins) == NONE else 'is'} a member already")
         if joins and not self._rules.same_host and joins not in self._monitor.view().spares:
             raise _Abandoned(f"{joins} has had a server, and this system cannot use such a host again")
@@ -189,12 +189,14 @@ class MemberChanges:
         try:
             self._step(procedure, "add-voter" if procedure.join == VOTER else "add-learner", host, start)
         except _Abandoned:
-            if not self._monitor.is_member(host):
+            if not self._monitor.members.is_member(host):
                 self._deployment.leave(host, procedure.deadline_s)
             raise
         if not any(self._has_joined(host) for _ in self._until_deadline()):
             raise _Abandoned(f"{host} was added, and has not joined: {self._monitor.describe([host])}")
-        self._deployment.sync_data([host], procedure.deadline_s)  # like the first servers, once they had a leader
+        self._deployment.faults.sync_data(
+            [host], procedure.deadline_s
+        )  # like the first servers, once they had a leader
         if procedure.join == LEARNER:
             self._step(procedure, "promote", host)
 
@@ -211,7 +213,9 @@ class MemberChanges:
 
     def _request(self, procedure: _Procedure, host: str, **request: str) -> None:
         """Raises HostError."""
-        self._deployment.send_all({host: Request(request, fault=procedure.fault)}, procedure.deadline_s)[host].expect()
+        self._deployment.faults.send_all({host: Request(request, fault=procedure.fault)}, procedure.deadline_s)[
+            host
+        ].expect()
 
     # ---- one step ----------------------------------------------------------------------------------------------------
 
@@ -259,7 +263,7 @@ class MemberChanges:
         change = step.change = replace(step.change, via=via)
         if change.action == "remove" and change.host == self._monitor.leader() and not self._rules.removes_leader:
             step.error = f"{change.host} has not stepped down"
-            self._deployment.send_all(
+            self._deployment.faults.send_all(
                 {change.host: Request(do="step-down", fault=procedure.fault)}, procedure.deadline_s
             )
             return False
@@ -281,8 +285,8 @@ class MemberChanges:
 
     def _via(self, step: _Step, number: int) -> str:
         """The server to ask in the try with this number; empty if none is worth asking yet."""
-        voters = [host for host in step.before.voters if self._monitor.all_running([host])]
-        voters = [host for host in voters if not self._monitor.is_paused(host)]
+        voters = [host for host in step.before.voters if self._monitor.processes.all_running([host])]
+        voters = [host for host in voters if not self._monitor.processes.is_paused(host)]
         if (leader := self._monitor.leader()) in voters:
             step.led_at = time.monotonic()
             return str(leader)
@@ -299,7 +303,7 @@ class MemberChanges:
         """Whether these servers are a majority of the voters after the step.  A server that joins does not count."""
         voters = set(step.before.voters) - {step.change.host}
         with self._monitor.lock:
-            is_decided = not self._monitor.membership.is_undecided(step.change)
+            is_decided = not self._monitor.members.membership.is_undecided(step.change)
         return is_decided or 2 * len(voters & listing) > len(voters)
 
     def _until_deadline(self) -> Iterator[None]:
@@ -316,7 +320,7 @@ class MemberChanges:
     def _members(self) -> Members:
         """The members after the changes that are decided, or were `ok`."""
         with self._monitor.lock:
-            roles, undecided = dict(self._monitor.membership.roles), self._monitor.membership.undecided
+            roles, undecided = dict(self._monitor.members.membership.roles), self._monitor.members.membership.undecided
         roles |= {change.host: ROLE_AFTER[change.action] for change in undecided if change.change in self._confirmed}
         return Membership(roles).members
 

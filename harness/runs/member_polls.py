@@ -88,12 +88,12 @@ class MemberPolls:
             thread.join(max(0.0, until - time.monotonic()))
 
     def _round(self, host: str) -> _Round:
-        return _Round(self._steps, self._monitor.stops[host])
+        return _Round(self._steps, self._monitor.processes.stops[host])
 
     def _is_due(self, host: str, idle_s: float) -> bool:
-        listed, membership = self.lists().get(host), self._monitor.membership
+        listed, membership = self.lists().get(host), self._monitor.members.membership
         with self._monitor.lock:
-            may_be_member = self._monitor.all_running([host]) and membership.possible_roles(host) != {NONE}
+            may_be_member = self._monitor.processes.all_running([host]) and membership.possible_roles(host) != {NONE}
             return may_be_member and (membership.has_undecided or listed != membership.members or idle_s >= RECHECK_S)
 
     def _watch(self, host: str) -> None:

@@ -512,7 +512,7 @@ class Phases:
     @property
     def servers(self) -> Sequence[str]:
         """The hosts that elect a leader among themselves: the members, and no candidates for a lease."""
-        return self.monitor.electors
+        return self.monitor.members.electors
 
     def run(self, faults: Schedule | LiveFaults, watch: Watch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
@@ -520,10 +520,12 @@ class Phases:
         reason = "it was interrupted"
         try:
             for release in releases.by_version.values():
-                self.deployment.stage(release)
+                self.deployment.installation.stage(release)
             self.start_servers()
             self.deployment.order.end_setup(self.recorder, self.run_op)
-            self.deployment.sync_data(list(filter(self.monitor.is_member, self.names)), self.plan.time.start_s)
+            self.deployment.faults.sync_data(
+                list(filter(self.monitor.members.is_member, self.names)), self.plan.time.start_s
+            )
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
             if workload:
                 workload.await_clients()
@@ -531,7 +533,7 @@ class Phases:
             self.copy_data(faults)
             if isinstance(faults, Schedule):
                 with custom_workload.running(
-                    self.plan, self.cluster, self.system, self.recorder, self.progress, self.monitor.is_member
+                    self.plan, self.cluster, self.system, self.recorder, self.progress, self.monitor.members.is_member
                 ) as errors:
                     driver = self.run_schedule(faults, watch)
                 self.own_errors += errors
@@ -556,7 +558,7 @@ class Phases:
             self.recorder,
             self.monitor,
             self.progress,
-            self.deployment.arm,
+            self.deployment.faults.arm,
             settle_s=self.plan.nemesis.settle_s,
             limits=run_schedule.limits_of(self.plan),
             detect_s=self.system.profile().timing.detect_s,
@@ -593,7 +595,7 @@ class Phases:
         def stage_releases(faults: Sequence[Fault]) -> None:
             for release in releases.fetch(faults):
                 check_claims(self.system, release)
-                self.deployment.stage(release)
+                self.deployment.installation.stage(release)
 
         live_faults.prepare = stage_releases
         send_all, addresses = self.changes.send_all, self.cluster.addresses
@@ -639,15 +641,15 @@ class Phases:
         if self.deployment.order.has_setup:
             self.recorder.hold_reports()
         self.deployment.set_names(self.plan.time.start_s)
-        self.deployment.prepare_backends(self.plan.time.start_s)
-        self.deployment.start_latency(self.plan.time.start_s)
+        self.deployment.faults.prepare_backends(self.plan.time.start_s)
+        self.deployment.faults.start_latency(self.plan.time.start_s)
         self.deployment.start_servers(self.plan.time.start_s)
         self.deployment.init(self.plan.time.start_s)
         if not self.servers:
             return
         self.progress.log(self.rules.describe_start())
         if self.system.profile().features.groups_prepared:
-            self.wait_for(ClusterMonitor.all_running)
+            self.wait_for(lambda monitor, names: monitor.processes.all_running(names))
         else:
             self.wait_for_leader()
         if self.prepare():
@@ -657,7 +659,9 @@ class Phases:
         """Order the copies that `restore` needs, from every server that it may hit.  Raises HostError."""
         if hosts := self.cluster.hosts_with(DATA_COPY):
             times_s = copy_times(faults.faults) if isinstance(faults, Schedule) else [0.0]
-            self.deployment.copy_data(set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s)
+            self.deployment.faults.copy_data(
+                set(hosts).difference(self.plan.nemesis.never), times_s, self.plan.time.start_s
+            )
 
     @property
     def start_s(self) -> float:
@@ -704,14 +708,14 @@ class Phases:
         if intake.refusal:
             raise intake.refusal
         if self.exited():  # the others may be about to exit for the same reason
-            monitor.wait(lambda _: monitor.all_exited(names), EXIT_GRACE_S)
+            monitor.wait(lambda _: monitor.processes.all_exited(names), EXIT_GRACE_S)
         if self.exited() or not reached:
             self.fail_without_leader()
 
     def exited(self) -> list[str]:
         """The servers that are gone before the first fault.  An attached one may be restarted by its own service."""
-        exited = [name for name in self.servers if self.monitor.all_exited([name])]
-        exited = [name for name in exited if not self.monitor.last_stop(name).get("restarts")]
+        exited = [name for name in self.servers if self.monitor.processes.all_exited([name])]
+        exited = [name for name in exited if not self.monitor.processes.last_stop(name).get("restarts")]
         return exited if len(exited) == len(self.servers) or not self.plan.attach.enabled else []
 
     def fail_without_leader(self) -> NoReturn:
@@ -723,10 +727,10 @@ class Phases:
             who = "every server" if len(exited) == len(self.servers) else join_names(exited)
             why = f"{who} ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
-            if line := self.deployment.exit_reason(exited[0]):
+            if line := self.deployment.files.exit_reason(exited[0]):
                 remedy += f" The log of {exited[0]} says: {line}"
         self.refuse_unrunnable()
-        unreadable, incomplete = self.unreadable_logs(), self.deployment.log_problems()
+        unreadable, incomplete = self.unreadable_logs(), self.deployment.files.log_problems()
         silent, hints = self.monitor.silent(self.servers), self.deployment.order.hints()
         remedy += "".join(f"\n  {problem}" for problem in [*by_hosts(incomplete).splitlines(), *hints])
         # The servers hold the ports that are to be tried.
@@ -761,10 +765,10 @@ class Phases:
 
     def refuse_unrunnable(self) -> None:
         """Raise UnrunnableCommand if a server has ended because a shell or the loader could not run a program."""
-        hosts = [name for name in self.servers if self.monitor.exit_code(name) in programs.UNRUNNABLE_CODES]
+        hosts = [name for name in self.servers if self.monitor.processes.exit_code(name) in programs.UNRUNNABLE_CODES]
         if hosts:
             self.host_problems = {name: f"the command of {name} could not be run" for name in hosts}
-            raise programs.UnrunnableCommand({name: self.deployment.exec_error(name) for name in hosts})
+            raise programs.UnrunnableCommand({name: self.deployment.files.exec_error(name) for name in hosts})
 
     def unreadable_logs(self) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""
@@ -772,13 +776,15 @@ class Phases:
         if (
             profile.complete_reports
             or self.deployment.intake.errors
-            or any(self.monitor.all_exited([name]) for name in self.servers)
+            or any(self.monitor.processes.all_exited([name]) for name in self.servers)
         ):
             return {}
         silent = self.monitor.silent(self.servers)
-        if profile.features.groups_prepared and not self.monitor.all_running(self.servers):  # no group exists yet
-            silent = [name for name in silent if not self.monitor.all_running([name])]
-        return {name: self.deployment.sample_log_line(name) for name in silent}
+        if profile.features.groups_prepared and not self.monitor.processes.all_running(
+            self.servers
+        ):  # no group exists yet
+            silent = [name for name in silent if not self.monitor.processes.all_running([name])]
+        return {name: self.deployment.files.sample_log_line(name) for name in silent}
 
     def create_workload(self) -> Workload | None:
         """The run's clients; None for a system that has none."""
@@ -809,8 +815,8 @@ class Phases:
             deadline_s=self.run_op.client_timeout_ns / 1e9,
             seed=self.plan.seed,
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
-            is_paused=self.monitor.is_paused,
-            is_member=self.monitor.is_member,
+            is_paused=self.monitor.processes.is_paused,
+            is_member=self.monitor.members.is_member,
         )
 
     def begin_shutdown(self) -> None:
@@ -834,7 +840,7 @@ class Phases:
         if line := self.rules.describe_end(self.monitor):
             self.progress.log(line)
         self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
-        measured = self.deployment.stop_latency(max(5.0, deadline - time.monotonic()))
+        measured = self.deployment.faults.stop_latency(max(5.0, deadline - time.monotonic()))
         streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
@@ -850,8 +856,8 @@ class Phases:
         except OSError as error:
             self.progress.log(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
         else:
-            self.deployment.inspect(host_folders, max(5.0, deadline - time.monotonic()))
-        for problem in () if reason else by_hosts(self.deployment.log_problems()).splitlines():
+            self.deployment.files.inspect(host_folders, max(5.0, deadline - time.monotonic()))
+        for problem in () if reason else by_hosts(self.deployment.files.log_problems()).splitlines():
             self.progress.log(f"warning: {problem}")
         # Before logs are fetched, which may fill the disk.
         value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
@@ -862,7 +868,7 @@ class Phases:
         value |= self.deployment.order.end_fields() | self.deployment.intake.end_fields()
         self.recorder.note("controller", "info", "end", value)
         for problem in (
-            self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
+            self.deployment.files.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
         ):
             self.progress.log(problem)
 
@@ -871,7 +877,7 @@ class Phases:
         workload.stop(10.0)
         if not reason:
             self.progress.log("reading everything back from every server")
-            ruined = [host for host in self.deployment.intake.changed_data if self.monitor.all_exited([host])]
+            ruined = [host for host in self.deployment.intake.changed_data if self.monitor.processes.all_exited([host])]
             clients = self.system.profile().clients
             leader_reads = clients is not None and clients.leader_reads
             unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=leader_reads, without=ruined)

@@ -63,22 +63,22 @@ def await_first_act(deployment: Deployment, monitor: ClusterMonitor, profile: Pr
     hosts, started = list(profile.candidates), time.monotonic()
 
     def keep_exiting() -> bool:
-        unrunnable = all(monitor.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
-        return unrunnable or all(monitor.stops[host] >= EXITS_MAX for host in hosts)
+        unrunnable = all(monitor.processes.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
+        return unrunnable or all(monitor.processes.stops[host] >= EXITS_MAX for host in hosts)
 
     def is_refused(_: ClusterMonitor) -> bool:
         return deployment.intake.refusal is not None
 
     while not monitor.wait(lambda _: bool(monitor.acting()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
-        output = {host: deployment.output(host) for host in hosts}
+        output = {host: deployment.files.output(host) for host in hosts}
         is_late = time.monotonic() - started >= profile.candidate_traits.first_act_s
         is_hopeless = (
             profile.candidate_traits.prints_acts and len(_near_misses(output)) == 1
         )  # if all do, it may be "waiting to ACT"
         if (is_late or is_hopeless) and not monitor.acting():
-            raise _silence(output, deployment.log_problems(), profile, logs)
+            raise _silence(output, deployment.files.log_problems(), profile, logs)
     if not (monitor.acting() or is_refused(monitor)):
-        raise _exits({host: deployment.output(host) for host in hosts}, monitor, logs)
+        raise _exits({host: deployment.files.output(host) for host in hosts}, monitor, logs)
     least_s, most_s = LINE_UP_S
     monitor.wait(is_refused, max(least_s, min(most_s, time.monotonic() - started)))
     if refusal := deployment.intake.refusal:
@@ -96,7 +96,7 @@ def _resembles_act(line: str) -> bool:
 
 def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoAct:
     host = max(output, key=lambda name: bool(output[name]))
-    end = monitor.last_stop(host)
+    end = monitor.processes.last_stop(host)
     how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "by a signal"
     remedy: Text = "A candidate must keep running in the foreground, also while it waits for the lease."
     if end.get("code") in programs.UNRUNNABLE_CODES:

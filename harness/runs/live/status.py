@@ -30,7 +30,9 @@ class ClusterStatus:
     def leader(self, group: str | None = None, other_than: Collection[str] = ()) -> str | None:
         """The host that leads most groups; None unless each of them has a leader that is not in `other_than`."""
         leader, of_groups = self._monitor.read(lambda leaders: self._leaders(leaders, group))
-        is_usable = all(host and host not in other_than and not self._monitor.is_paused(host) for host in of_groups)
+        is_usable = all(
+            host and host not in other_than and not self._monitor.processes.is_paused(host) for host in of_groups
+        )
         return leader if is_usable else None
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
@@ -40,7 +42,7 @@ class ClusterStatus:
             return [host for host in self._hosts if host in view.waiting and host != leader]
         left_out = {leader, *view.observers, *view.down}
         members = (host for host in self._hosts if self._reports(host, group))
-        return [host for host in members if host not in left_out and not self._monitor.is_paused(host)]
+        return [host for host in members if host not in left_out and not self._monitor.processes.is_paused(host)]
 
     def of_hosts(self, group: str | None = None) -> dict[str, tuple[str, int | None]]:
         """The role and the epoch of each host; with a `group`, of its members."""
@@ -80,11 +82,11 @@ class ClusterStatus:
         return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
-        if not self._monitor.is_member(host):
+        if not self._monitor.members.is_member(host):
             return ("removed" if host in self._monitor.view().removed else "spare"), None
-        if not self._monitor.all_running([host]):
+        if not self._monitor.processes.all_running([host]):
             return "down", None
-        if self._monitor.is_paused(host):
+        if self._monitor.processes.is_paused(host):
             return "paused", None
         if host in self._candidates:
             return ("acting" if host in self._monitor.acting() else "waiting"), None

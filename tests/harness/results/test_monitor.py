@@ -111,7 +111,7 @@ def test_servers_have_ended_when_none_runs_any_more(tmp_path: Path) -> None:
     result = []
     for host, f in (("n1", "started"), ("n1", "stopped"), ("n2", "stopped"), ("n1", "started"), ("n2", "started")):
         monitor.report(host, f, {}, controller_ns=0, host_time=0, error_ns=0)
-        result.append((monitor.all_exited(["n1", "n2"]), monitor.all_running(["n1", "n2"])))
+        result.append((monitor.processes.all_exited(["n1", "n2"]), monitor.processes.all_running(["n1", "n2"])))
     assert result == [(False, False), (False, False), (True, False), (False, False), (False, True)]
     record.close()
 

@@ -238,7 +238,7 @@ def test_a_last_line_is_no_loss_if_it_began_during_the_shutdown(hosts: LocalHost
 def test_a_graceful_stop_has_its_usual_time_in_a_fast_run(tmp_path: Path) -> None:
     hosts = LocalHosts(tmp_path, "onethrone", Plan().with_key("time.speedup", 10.0))
     hosts.end()
-    hosts.deployment._installed["n1"] = []
+    hosts.deployment.installation._installed["n1"] = []
     assert "stop_s" not in hosts.deployment._start_definition("n1")
 
 
@@ -425,7 +425,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     hosts = LocalHosts(tmp_path, "zookeeper")
     hosts.intake.parsers["n2"] = _WallReader()
     monkeypatch.setattr(hosts.deployment._injectors, "send_all", lambda *_: {})
-    hosts.deployment.send_all({"n2": {"do": whose}}, 1.0)
+    hosts.deployment.faults.send_all({"n2": {"do": whose}}, 1.0)
     hosts.write("n2", b"")
     hosts.listen()
     before = NOW()
@@ -457,11 +457,11 @@ def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) 
         hosts.listen()
 
     def leads(host: str, group: str) -> None:
-        of = f"RAFT [{hosts.deployment._system.server(host).identity} - {group}]"
+        of = f"RAFT [{hosts.deployment.faults._system.server(host).identity} - {group}]"
         request = "Sending out voteRequest {term:1 lastTerm:0 lastIndex:0 candidate:x reply:}"
         logs(host, f"{of} {request}", f"{of} Switching to leader")
 
-    peers = " ".join(hosts.deployment._system.server(host).identity for host in HOSTS)
+    peers = " ".join(hosts.deployment.faults._system.server(host).identity for host in HOSTS)
     for host in HOSTS:
         logs(host, *(f"JetStream cluster creating raft group:&{{Name:{name} Peers:[{peers}]}}" for name in ("a", "b")))
     time.sleep(0.1)  # a line may not come before its time
@@ -492,7 +492,7 @@ def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatc
     hosts = LocalHosts(tmp_path, n1="zookeeper")
     sent: dict[str, Any] = {}
     monkeypatch.setattr(hosts.deployment._injectors, "send_armed", lambda requests, *_: sent.update(requests))
-    hosts.deployment.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
+    hosts.deployment.faults.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
     hosts.record.close()
     assert {host: (order["when"]["path"], order["when"]["lines"]) for host, order in sent.items()} == {
         "n1": ("/d/server.log", (("QuorumPeer] - LOOKING",),)),

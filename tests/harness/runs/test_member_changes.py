@@ -50,7 +50,8 @@ class Servers:
         self.recorder = Recorder(folder / "history.jsonl")
         self.progress = Progress()
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), self.progress, spares=SPARES)
-        self.config = Membership(self.monitor.membership.roles)
+        self.config = Membership(self.monitor.members.membership.roles)
+        self.faults = self
         self.calls: list[str] = []
         self.synced: list[str] = []
         self.respond: Callable[[MemberChange], None] = self.apply
@@ -86,7 +87,7 @@ class Servers:
         self.synced += hosts
 
     def leave(self, host: str, deadline_s: float) -> None:
-        if self.monitor.all_running([host]):
+        if self.monitor.processes.all_running([host]):
             self.calls.append(f"stop {host}")
             self.report(host, "stopped")
 

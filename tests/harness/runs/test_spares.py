@@ -145,13 +145,17 @@ def test_the_monitor_follows_the_members(tmp_path: Path) -> None:
         remove = Reconfigure("f2.1", "remove", "n3")
         monitor.note_change("invoke", remove)
         monitor.report("n3", "stopped", {"how": "exit", "code": 0}, controller_ns=0)
-        assert (monitor.is_member("n3"), monitor.may_be_removed("n3"), monitor.converged(hosts)) == (True, True, False)
+        assert (monitor.members.is_member("n3"), monitor.members.may_be_removed("n3"), monitor.converged(hosts)) == (
+            True,
+            True,
+            False,
+        )
         monitor.note_change("ok", remove)
         assert (monitor.view().removed[0], monitor.absent(), monitor.converged(hosts)) == ("n3", set(), True)
-        assert monitor.membership.undecided == [remove]
+        assert monitor.members.membership.undecided == [remove]
         for host in hosts[:2]:
             monitor.report(host, "members", {"voters": ["n1", "n2"]}, controller_ns=0)
-        assert monitor.membership.undecided == []
+        assert monitor.members.membership.undecided == []
 
 
 @pytest.mark.parametrize(
