@@ -57,7 +57,7 @@ FAILED_TEST = "failed-test.txt"
 _NOT_THE_USERS = ("onethrone", "_pytest", "pluggy", "pytest_timeout", "contextlib")
 
 
-class Request(NamedTuple):
+class ClusterRequest(NamedTuple):
     """The cluster that a test asks for.  Tests with equal requests share one."""
 
     owner: pytest.Item | pytest.Collector
@@ -123,7 +123,7 @@ class Clusters:
         self.started = datetime.now(UTC).strftime(folders.STAMP)
         self.fail_unknown = _fails_unknown(config)
         self.keep_runs = _number(config, "keep_runs", _setting(config, "keep_runs") or "3")
-        self.sharing: tuple[Request, pytest.FixtureRequest] | None = None
+        self.sharing: tuple[ClusterRequest, pytest.FixtureRequest] | None = None
         self.shared_use: Use | None = None
         self.interrupted = False
 
@@ -158,10 +158,10 @@ class Clusters:
 
     def options_for(self, item: pytest.Item) -> dict[str, Any]:
         """The fixture `onethrone_options`."""
-        options = _state(item).options = self.completed(Request(item, _options(item)[1]))
+        options = _state(item).options = self.completed(ClusterRequest(item, _options(item)[1]))
         return dict(options)
 
-    def completed(self, request: Request) -> dict[str, Any]:
+    def completed(self, request: ClusterRequest) -> dict[str, Any]:
         """The options with a seed and a place for the results.  Makes room there."""
         seed = random.SystemRandom().randint(0, SEED_MAX)
         name = _folder_name(request.owner)
@@ -170,7 +170,7 @@ class Clusters:
         return options
 
     @contextlib.contextmanager
-    def running(self, request: Request, item: pytest.Item) -> Iterator[Use]:
+    def running(self, request: ClusterRequest, item: pytest.Item) -> Iterator[Use]:
         """Start a cluster, and close it when the block ends.  Raises UsageError if nothing describes one."""
         if not (item.get_closest_marker("onethrone") or "system" in request.options):
             raise UsageError(
@@ -379,12 +379,12 @@ def _recovers(cluster: Cluster) -> bool:
 # ---- options ---------------------------------------------------------------------------------------------------------
 
 
-def _request(item: pytest.Item) -> Request:
+def _request(item: pytest.Item) -> ClusterRequest:
     scope, options = _options(item)
-    return Request(item.getparent(SCOPES[scope]) or item, options)
+    return ClusterRequest(item.getparent(SCOPES[scope]) or item, options)
 
 
-def _may_share(request: Request, item: pytest.Item) -> bool:
+def _may_share(request: ClusterRequest, item: pytest.Item) -> bool:
     """Whether the shared cluster can stay up during this test."""
     if request.owner not in item.listchain():
         return False

@@ -45,7 +45,7 @@ from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, Elect
 from onethrone.checker.history import Op, read
 from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.campaign.journal import Amount, Measure
-from onethrone.harness.campaign.victims import CandidateStates, ServerStates
+from onethrone.harness.campaign.states_at_faults import CandidateStates, ServerStates
 from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.results.account import replay_account

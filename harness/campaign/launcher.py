@@ -1,4 +1,4 @@
-"""Starts the children of runs on this machine, each with its deadlines: for a controller, or for its deputy."""
+"""Starts the children of runs on this machine, each with its deadlines: for a controller, or for its runner."""
 
 from __future__ import annotations
 

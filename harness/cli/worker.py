@@ -6,7 +6,7 @@
     judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN           the report
-    deputy LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
+    runner LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
     check CAMPAIGN            whether that worker can make the campaign's labs
     command ...               `onethrone ...`
 
@@ -40,10 +40,10 @@ def main(argv: list[str]) -> int:
         os.dup2(2, 1)  # custom promises and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
-    if task in ("deputy", "check"):
-        from onethrone.harness.campaign.remote import deputy
+    if task in ("runner", "check"):
+        from onethrone.harness.campaign.remote import runner
 
-        return deputy.serve(float(arguments[0])) if task == "deputy" else deputy.check(Path(arguments[0]))
+        return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
     if task == "simulate":

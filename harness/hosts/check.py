@@ -43,7 +43,7 @@ class _AddFinding(Protocol):
 
 
 @dataclass
-class Finding:
+class HostFinding:
     """The result of one check.  `level` is `fine`, `lacking` (some faults are ruled out) or `unusable`."""
 
     level: str
@@ -56,7 +56,7 @@ class HostReport:
     """The results for one host.  `capabilities` maps each to "" if the host has it, otherwise to the reason."""
 
     host: str
-    findings: list[Finding] = field(default_factory=list)
+    findings: list[HostFinding] = field(default_factory=list)
     capabilities: dict[str, str] = field(default_factory=dict)
     facts: dict[str, Any] = field(default_factory=dict)
     clock_offset_ns: int | None = None
@@ -101,22 +101,22 @@ def check_host(
     with Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) as remote:
         try:
             remote.connect()
-            report.findings.append(Finding("fine", "SSH connects, and the host key is the known one"))
+            report.findings.append(HostFinding("fine", "SSH connects, and the host key is the known one"))
             _inspect(remote, report, directory)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
-            report.findings.append(Finding("unusable", what, error.texts["remedy"]))
+            report.findings.append(HostFinding("unusable", what, error.texts["remedy"]))
         except (ValueError, LookupError, TypeError) as error:
             remedy = "See that python3 prints nothing of its own there (sitecustomize, usercustomize)."
-            report.findings.append(Finding("unusable", f"its answer cannot be read: {error}", remedy))
+            report.findings.append(HostFinding("unusable", f"its answer cannot be read: {error}", remedy))
         except UsageError as error:
-            report.findings.append(Finding("unusable", error.problem, error.texts["remedy"]))
+            report.findings.append(HostFinding("unusable", error.problem, error.texts["remedy"]))
     return report
 
 
 def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     def add(level: str, what: str, remedy: str = "") -> None:
-        report.findings.append(Finding(level, what, remedy))
+        report.findings.append(HostFinding(level, what, remedy))
 
     remote.measure()
     if remote.slowness > 1:

@@ -31,7 +31,7 @@ from itertools import islice, pairwise, product
 from typing import NamedTuple
 
 from onethrone.checker.imported import ImportedClock
-from onethrone.harness.importer.parts import Event, LogPart
+from onethrone.harness.importer.parts import LogPart, PendingOp
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS
 
@@ -117,7 +117,7 @@ class _Stints:
             for part in server.parts:
                 self._read(server, islice(ensemble.events(part), EVENTS_MAX))
 
-    def _read(self, server: Server, events: Iterable[Event]) -> None:
+    def _read(self, server: Server, events: Iterable[PendingOp]) -> None:
         current: dict[str | None, tuple[int | None, Stint | None]] = {}
         joined: dict[str | None, Stint] = {}
         restarted: set[str | None] = set()
@@ -140,7 +140,7 @@ class _Stints:
                 current.clear()
 
     def _enter(
-        self, server: Server, event: Event, before: tuple[int | None, Stint | None] | None
+        self, server: Server, event: PendingOp, before: tuple[int | None, Stint | None] | None
     ) -> tuple[int | None, Stint | None]:
         value, clock = event.value, Clock(server.host, event.steps)
         group, epoch = value.get("group"), None if value.get("epoch_inferred") else value["epoch"]
@@ -161,7 +161,7 @@ class _Stints:
         return leader, stint
 
 
-def _extend(stint: Stint, event: Event, epoch: int | None) -> None:
+def _extend(stint: Stint, event: PendingOp, epoch: int | None) -> None:
     value = event.value
     stint.epoch = epoch if stint.epoch is None else stint.epoch
     if stint.sure is None and (epoch is not None or value["phase"] == "broadcast"):

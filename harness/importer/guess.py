@@ -86,7 +86,7 @@ _NO_FAULT = ""
 _DNS_ANSWERS = {"timeout": "i/o timeout", "servfail": "server misbehaving|Temporary failure"}
 
 
-class Event(NamedTuple):
+class LoggedEvent(NamedTuple):
     """Something that one server logged.  `kind` is a symptom's, or started, stopped, looking, following or leading."""
 
     at_s: float
@@ -168,9 +168,9 @@ class _Logs:
         self._has_followers = run.standing_leader
         self._group: str | None = None
         """Of many groups, the first whose followers report.  The others show less, and their leaders move anyway."""
-        self._own: dict[str, list[Event]] = {host: [] for host in run.ensemble}
-        self._about: dict[str, list[Event]] = {host: [] for host in run.ensemble}
-        self._lookups: list[Event] = []
+        self._own: dict[str, list[LoggedEvent]] = {host: [] for host in run.ensemble}
+        self._about: dict[str, list[LoggedEvent]] = {host: [] for host in run.ensemble}
+        self._lookups: list[LoggedEvent] = []
         """The failed lookups of all servers, each with the host whose name it was, if that is known."""
         for op in islice(history, EVENTS_MAX):
             if op.f == "state" and op.value["role"] == "FOLLOWING":
@@ -185,17 +185,19 @@ class _Logs:
         if f == "symptom" and value["kind"] != "led-before":
             line, peer = value.get("line", ""), value.get("peer") or ""
             if value["kind"] == "removed":
-                self._about.get(peer or value.get("peer_name", host), []).append(Event(at_s, "removed", line=line))
+                self._about.get(peer or value.get("peer_name", host), []).append(
+                    LoggedEvent(at_s, "removed", line=line)
+                )
                 return
             if value["kind"] == "peer-unresolved":
-                self._lookups.append(Event(at_s, "peer-unresolved", peer, line))
-            self._own[host].append(Event(at_s, value["kind"], value.get("duration_s"), line))
-            self._about.get(peer, []).append(Event(at_s, value["kind"], line=line))
+                self._lookups.append(LoggedEvent(at_s, "peer-unresolved", peer, line))
+            self._own[host].append(LoggedEvent(at_s, value["kind"], value.get("duration_s"), line))
+            self._about.get(peer, []).append(LoggedEvent(at_s, value["kind"], line=line))
         elif f in ("started", "stopped"):
-            self._own[host].append(Event(at_s, f, value.get("version")))
+            self._own[host].append(LoggedEvent(at_s, f, value.get("version")))
         elif f == "state" and self._group in (None, value.get("group")):
             kind = {"LEADING": "leading", "LOOKING": "looking"}.get(value["role"], "following")
-            self._own[host].append(Event(at_s, kind, value.get("leader")))
+            self._own[host].append(LoggedEvent(at_s, kind, value.get("leader")))
 
     def absences(self) -> list[Absence]:
         """All absences in the order of their starts, without those that others explain."""
@@ -277,7 +279,7 @@ class _Logs:
                 since_s, victim = min(gap.since, clue.time) / 1e9, gap.old_leader or host
                 yield Absence(victim, since_s, gap.until / 1e9, kind, _logged(clue.line), others)
 
-    def _removal(self, host: str) -> Event | None:
+    def _removal(self, host: str) -> LoggedEvent | None:
         """The line on a server's removal, unless it was only cleared away after a failure or a shutdown."""
         removal = next((event for event in self._about[host] if event.kind == "removed"), None)
         if removal is None or any(gap.cause == "removed" and gap.old_leader in (host, None) for gap in self._gaps):
@@ -304,14 +306,14 @@ class _Logs:
 
     def _restarts(self, host: str) -> Iterator[Absence]:
         events = self._own[host]
-        stop: Event | None = None
+        stop: LoggedEvent | None = None
         version = ""
         for index, event in enumerate(events):
             if event.kind == "stopped":
                 stop = stop or event
             elif event.kind == "started":
                 if index or self._was_missed(host, event.at_s):
-                    last = events[index - 1] if index else Event(0.0, "unlogged")
+                    last = events[index - 1] if index else LoggedEvent(0.0, "unlogged")
                     yield self._restart(host, stop, last, events[index : index + 20], version)
                 stop, version = None, event.detail or version
         if stop:
@@ -324,7 +326,9 @@ class _Logs:
         broke = any(event.kind in CLOSED_KINDS for event in _between(self._about[host], 0, start_s - NEAR_S))
         return led or (broke and not is_boot and bool(self._gaps))
 
-    def _restart(self, host: str, stop: Event | None, last: Event, new_life: list[Event], version: str) -> Absence:
+    def _restart(
+        self, host: str, stop: LoggedEvent | None, last: LoggedEvent, new_life: list[LoggedEvent], version: str
+    ) -> Absence:
         start = new_life[0]
         if stop:
             absence = Absence(host, stop.at_s, start.at_s, "stop", "shut down, and started again")
@@ -378,7 +382,7 @@ class _Logs:
             return absence
         return self._by_own_log(gap, events)
 
-    def _by_own_log(self, gap: Gap, events: list[Event]) -> Absence:
+    def _by_own_log(self, gap: Gap, events: list[LoggedEvent]) -> Absence:
         """The absence of a leader that logged these events from its fall on."""
         host, since_s = gap.old_leader or "", gap.since / 1e9
         if gap.cause == "crashed" or (gap.cause == "failed" and gap.began_unseen):
@@ -408,7 +412,7 @@ class _Logs:
         own = [event for event in own if event.kind != "leader-timeout"]  # that shows only that it has no successor
         return bool(stayed_out) or any(event.kind in _TIMEOUTS for event in own + about)
 
-    def _return_s(self, host: str, events: list[Event]) -> float | None:
+    def _return_s(self, host: str, events: list[LoggedEvent]) -> float | None:
         """When a server that had lost its peers had a leader again, or they could reach it."""
         lost_s = next((event.at_s for event in events if event.is_leaderless), events[0].at_s)
         later = (event for event in _between(self._own[host], lost_s) if not event.is_leaderless)
@@ -459,7 +463,7 @@ class _Logs:
         events = self._own[host]
         states = [event for event in events if event.kind in ("looking", "following", "leading", "started", "stopped")]
         if any(event.kind == "leader-timeout" for event in events[:20]):
-            states.insert(0, Event(0.0, "following"))  # its log may begin after it joined that leader
+            states.insert(0, LoggedEvent(0.0, "following"))  # its log may begin after it joined that leader
         changes = [event for index, event in enumerate(states) if not index or event.kind != states[index - 1].kind]
         for before, event, after in zip(changes, changes[1:], [*changes[2:], None], strict=False):
             is_long = after is None or after.at_s - event.at_s > NEAR_S / 2
@@ -495,9 +499,9 @@ def _leads_to(trouble: Absence, restart: Absence) -> bool:
     return trouble.host == restart.host and is_near and restart.kind != "wipe"
 
 
-def _periods(events: list[Event]) -> list[list[Event]]:
+def _periods(events: list[LoggedEvent]) -> list[list[LoggedEvent]]:
     """The events, divided wherever none came for a long time."""
-    periods: list[list[Event]] = []
+    periods: list[list[LoggedEvent]] = []
     for event in events:
         if not periods or event.at_s - periods[-1][-1].at_s > 2 * LENGTH_MAX_S:
             periods.append([])
@@ -509,7 +513,7 @@ def _logged(line: str) -> str:
     return f'logged "{shorten(line, QUOTE_MAX)}"'
 
 
-def _between(events: list[Event], since_s: float, until_s: float = math.inf) -> list[Event]:
+def _between(events: list[LoggedEvent], since_s: float, until_s: float = math.inf) -> list[LoggedEvent]:
     """The events in this span of time, at most the first 1,000."""
     first = bisect_left(events, since_s, key=lambda event: event.at_s)
     return [event for event in events[first : first + 1000] if event.at_s <= until_s]

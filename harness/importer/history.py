@@ -18,7 +18,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.op import encode
 from onethrone.harness.importer.clocks import Clocks
 from onethrone.harness.importer.lineage import Lineage
-from onethrone.harness.importer.parts import Event, LogPart
+from onethrone.harness.importer.parts import LogPart, PendingOp
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
@@ -43,7 +43,7 @@ class PlacedPart:
     base: int = 0
     """Where they begin in that log."""
 
-    def events(self, ensemble: Ensemble) -> Iterator[tuple[int, Event, PlacedPart]]:
+    def events(self, ensemble: Ensemble) -> Iterator[tuple[int, PendingOp, PlacedPart]]:
         """Its events with their times, which never decrease."""
         previous = 0
         for event in ensemble.events(self.part):
@@ -54,7 +54,7 @@ class PlacedPart:
             yield time, event, self
 
 
-_Entry = tuple[int, Event, PlacedPart]
+_Entry = tuple[int, PendingOp, PlacedPart]
 
 
 def place(ensemble: Ensemble, clocks: Clocks) -> list[PlacedPart]:
@@ -112,7 +112,7 @@ class _Writer:
         self._history.write(encode(op))
         self._count += 1
 
-    def report(self, time: int, event: Event, placed: PlacedPart) -> None:
+    def report(self, time: int, event: PendingOp, placed: PlacedPart) -> None:
         server, time = placed.server, max(0, time - self._start_ns)
         host_time = time + placed.corrections[0][0]
         host_time = self._host_times[server] = max(host_time, self._host_times.get(server, host_time))

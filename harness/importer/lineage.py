@@ -22,7 +22,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from onethrone.harness.importer.parts import SELF, Event
+from onethrone.harness.importer.parts import SELF, PendingOp
 from onethrone.harness.importer.servers import Ensemble, Server
 from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 
@@ -80,7 +80,7 @@ class Lineage:
         self._claims: defaultdict[str | None, dict[int, _Claim]] = defaultdict(dict)
         self._forgot_at = 0
 
-    def feed(self, server: Server, event: Event, time: int, part_span: tuple[int, int]) -> None:
+    def feed(self, server: Server, event: PendingOp, time: int, part_span: tuple[int, int]) -> None:
         """Records an event, and sets `recounted` in its value if it is a second leader that must not be accused.
 
         `time` and `part_span` are nanoseconds since 1970, on the reference's clock.
@@ -104,7 +104,7 @@ class Lineage:
         elif event.f == "symptom" and event.value["kind"] == "no-data":
             self._forgot_at, life.remembers_since = time, life.earliest
 
-    def _begin(self, server: Server, event: Event, time: int, since: int, part_end: int) -> _Life:
+    def _begin(self, server: Server, event: PendingOp, time: int, since: int, part_end: int) -> _Life:
         earliest = since if server in self._lives else since - SKEW_NS
         life = _Life(since, part_end, event.f == "started", event.at - time, time, earliest, earliest, since)
         old, self._lives[server] = self._lives.get(server), life
@@ -117,7 +117,7 @@ class Lineage:
                     other.unbroken_since = min(other.unbroken_since, old.unbroken_since)
         return life
 
-    def _enter(self, server: Server, life: _Life, event: Event, time: int) -> None:
+    def _enter(self, server: Server, life: _Life, event: PendingOp, time: int) -> None:
         value = event.value
         group, epoch = value.get("group"), _epoch_of(value)
         if epoch is not None and group not in life.first_epochs and epoch < life.earlier_epochs.get(group, 0):

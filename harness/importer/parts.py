@@ -34,7 +34,7 @@ import msgspec
 from onethrone.checker.schema import LABEL_MAX, State
 from onethrone.harness import UsageError
 from onethrone.harness.importer.dates import DISORDER_NS, Calendar
-from onethrone.harness.importer.life import Life
+from onethrone.harness.importer.signs_of_life import SignsOfLife
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
 from onethrone.harness.systems.log_formats import PRIMARY_KINDS, LogFormat, Record, ServerNames, Symptom, Timestamp
@@ -79,7 +79,7 @@ STEPS_MAX = 8
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d")
 
 
-class Event(msgspec.Struct, array_like=True, gc=False):
+class PendingOp(msgspec.Struct, array_like=True, gc=False):
     """A future op.  Its value has the numbers of `LogPart.numbers` where the op will have sids."""
 
     at: int
@@ -95,7 +95,7 @@ class Event(msgspec.Struct, array_like=True, gc=False):
     """Whether its line may be another server's, or may have lost digits."""
 
 
-_encoder, _decoder = msgspec.json.Encoder(), msgspec.json.Decoder(Event)
+_encoder, _decoder = msgspec.json.Encoder(), msgspec.json.Decoder(PendingOp)
 
 
 @dataclass(eq=False)
@@ -171,7 +171,7 @@ class LogPart:
         self._has_started = False
         self._has_led: set[str | None] = set()
         """The groups in which no leadership from before its first line can still come to light."""
-        self._win: Event | None = None
+        self._win: PendingOp | None = None
         """Its last state, if it began to lead with that.  A promotion that takes long proves that premature."""
         self._start = -1
         """The offset of its last start."""
@@ -180,9 +180,9 @@ class LogPart:
         self._repeated = self._searches = 0
         """Which of the digests the next line has if it goes on repeating, and how often they were searched."""
         self._lines: list[bytes] = []
-        self._events: list[Event] = []
-        self._bursts: dict[tuple[Any, ...], Event] = {}
-        self._life = Life()
+        self._events: list[PendingOp] = []
+        self._bursts: dict[tuple[Any, ...], PendingOp] = {}
+        self._signs = SignsOfLife()
 
     def feed(self, record: Record, facts: FileFacts, at: HostTime, is_guess: bool) -> None:
         """Reads the next line.  `is_guess` says that it may be another server's."""
@@ -193,12 +193,12 @@ class LogPart:
         if self.went_back is None and at.wall_ns < self.last - DISORDER_NS:
             self.went_back = (self.last, at.wall_ns)
         self.last, events, self.program = at.wall_ns, len(self._events), record.program
-        self._life.line(at.wall_ns)
+        self._signs.line(at.wall_ns)
         try:
             reports = list(self._reader.read(record, at))
             reports[:0] = self._troubles(record, at, reports)
             outcome = UNDERSTOOD if reports or self.log_format.recognizes(record) else UNRELATED
-            if not reports and record.level != "debug" and self._life.is_contradicted(record.message):
+            if not reports and record.level != "debug" and self._signs.is_contradicted(record.message):
                 reports, outcome = [Symptom(at, "unclear", record.line[:LINE_MAX])], UNCLEAR
             for report in sorted(reports, key=lambda report: isinstance(report, Symptom) and report.kind == "contact"):
                 if isinstance(report, UnreadableLine):
@@ -263,7 +263,7 @@ class LogPart:
             self.is_starting = isinstance(report, ProcessStarted)
             self.version = _release(str(report.extra.get("version") or "")) or self.version
             self._has_started |= self.is_starting
-            value = {**report.extra, **self._life.report(None, self.last)}
+            value = {**report.extra, **self._signs.report(None, self.last)}
             self._add(report.at, at, "started" if isinstance(report, ProcessStarted) else "stopped", value)
             self._bursts.clear()
         elif isinstance(report, ReportedError):
@@ -274,7 +274,7 @@ class LogPart:
 
     def _take_symptom(self, report: Symptom, at: HostTime) -> None:
         if report.kind == "contact":
-            self._life.contact(report.group, self.last)
+            self._signs.contact(report.group, self.last)
             self._win = None
         elif report.kind != "led-before" or self._may_have_led(report.group):
             self._has_led |= {report.group} if report.kind == "led-before" else set()
@@ -283,7 +283,7 @@ class LogPart:
             fields = {"kind": report.kind, "peer": report.peer, "duration_s": report.duration_s, "group": report.group}
             fields["longest_s"] = report.longest_s
             if report.kind == "leader-timeout":
-                self._life.timed_out(report.peer)
+                self._signs.timed_out(report.peer)
             known = {name: item for name, item in fields.items() if item is not None}
             if report.kind in PRIMARY_KINDS:
                 self._bursts.clear()
@@ -321,7 +321,7 @@ class LogPart:
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         if (echo := self._bursts.get(("unclear", None, None, None, None))) and self.last - echo.at <= ECHO_NS:
             self._events.remove(echo)
-        event = self._add(report.at, at, "state", value | self._life.report(report, self.last))
+        event = self._add(report.at, at, "state", value | self._signs.report(report, self.last))
         event.is_doubtful, self.is_starting = is_doubtful, False
         self._win = event if report.established else None
         self.doubtful += is_doubtful
@@ -342,13 +342,13 @@ class LogPart:
         else:
             self._bursts[key] = self._add(at, line_at, f, value)
 
-    def _add(self, at: HostTime, line_at: HostTime, f: str, value: dict[str, Any]) -> Event:
+    def _add(self, at: HostTime, line_at: HostTime, f: str, value: dict[str, Any]) -> PendingOp:
         ns, stretches = self.last if at.wall_ns is None else at.wall_ns, self.stretches
         if not stretches or (ns < stretches[-1].last - DISORDER_NS and len(stretches) <= STEPS_MAX):
             stretches.append(Stretch(ns, ns))
         stretches[-1].last = max(stretches[-1].last, ns)
         stretches[-1].events += 1
-        event = Event(ns, max(at.error_ns, line_at.error_ns), len(stretches) - 1, self.size, f, value)
+        event = PendingOp(ns, max(at.error_ns, line_at.error_ns), len(stretches) - 1, self.size, f, value)
         self._events.append(event)
         return event
 
@@ -364,7 +364,7 @@ class LogPart:
             events.write(_encoder.encode_lines(self._events))
         self._lines, self._events, self._bursts = [], [], {}
 
-    def events(self) -> Iterator[Event]:
+    def events(self) -> Iterator[PendingOp]:
         """Its events in the order of its lines, after `flush`.  No file stays open between two of them."""
         position = 0
         while True:

@@ -27,7 +27,7 @@ from typing import Any
 from onethrone.checker.schema import RESERVED_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.importer.dates import DISORDER_NS
-from onethrone.harness.importer.parts import Event, LogPart
+from onethrone.harness.importer.parts import LogPart, PendingOp
 
 LOGGED_MAX, MENTIONED_MAX = 64, 32
 """Maximum number of servers that have a log, and of those that have none."""
@@ -203,7 +203,7 @@ class Ensemble:
                     label = part.labels.get(inner or "", "") if len(self.clusters) < 2 else f"cluster {group}"
                     self.labels[group] = label or self.labels.get(group, "")
 
-    def events(self, part: LogPart) -> Iterator[Event]:
+    def events(self, part: LogPart) -> Iterator[PendingOp]:
         """The events of a part that no better part covers, with the sids, hosts and groups of the history."""
         server, better = self._by_part[part], self.covered[part]
         names = list(part.numbers)

@@ -131,7 +131,7 @@ class Deployment:
 
     def _remove(self) -> None:
         self._status_poller.stop()
-        self.faults.probations.stop()
+        self.faults.rejoin_checks.stop()
         self.still_broken += self.faults.power.close()
         unclean = set()
         for host, answer in self._injectors.shutdown().items():
@@ -324,7 +324,7 @@ class Deployment:
         election under test, or wait for a successor that has exited: etcd does for 7 s.
         """
         self._status_poller.stop()
-        self.faults.probations.stop()
+        self.faults.rejoin_checks.stop()
         self.order.on_shutdown()
         self.intake.shutdown_ns = self.intake.shutdown_ns or time.monotonic_ns()
         stop, leader = Request(do="stop", how="stop"), self._monitor.leader()

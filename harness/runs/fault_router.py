@@ -20,7 +20,7 @@ from onethrone.harness.runs.installation import Installation
 from onethrone.harness.runs.intake import Intake
 from onethrone.harness.runs.moves import Moves
 from onethrone.harness.runs.power_faults import PowerFaults
-from onethrone.harness.runs.probation import Probations
+from onethrone.harness.runs.rejoin_checks import RejoinChecks
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.kinds.backends import SNAPSHOTS
@@ -58,7 +58,7 @@ class FaultRouter:
             cluster, injectors, plan.nemesis.heal_after_s, self._on_power_loss, reboot, self._log_tails
         )
         self.moves = Moves(cluster, injectors, installation.specs, installation.directory)
-        self.probations = Probations(system.profile(), monitor, injectors.send_all, intake.fail)
+        self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail)
 
     def prepare_backends(self, deadline_s: float) -> None:
         """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
@@ -105,12 +105,12 @@ class FaultRouter:
         if self.moves.handles(requests):
             return self.moves.send_all(requests, deadline_s)
         self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
-        requests = {host: self.probations.with_outcome(host, request) for host, request in requests.items()}
+        requests = {host: self.rejoin_checks.with_outcome(host, request) for host, request in requests.items()}
         answers = self._injectors.send_all(requests, deadline_s)
         for host, answer in answers.items():
             if answer.verified.get("on_probation"):
                 self._intake.changed_data.add(host)
-                self.probations.begin(host, requests[host]["fault"])
+                self.rejoin_checks.begin(host, requests[host]["fault"])
         return answers
 
     def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:

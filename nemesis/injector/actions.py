@@ -663,7 +663,7 @@ class PowerCutAction(Action):
         is_resting = server.syncs is None and server.definition.get("syncs")  # it has not joined yet, or has left
         supervisor = None if is_resting else self._supervisor(request)
         server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
-        server.family.signal(signal.SIGSTOP)
+        server.tree.signal(signal.SIGSTOP)
         verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))
         server.down.add(fault_id)
         server.paused.discard(fault_id)

@@ -12,7 +12,7 @@ The rules:
 
 1.  The server ends by a fault alone, and is started again when that is over: also when the host heals itself, when the
     injector ends, and (by the watchdog) when that is killed.
-2.  Signals go to the family of the server's process (`nemesis.injector.families`), and never to a whole group.
+2.  Signals go to the tree of the server's process (`nemesis.injector.process_tree`), and never to a whole group.
 3.  Every command has a deadline, and is killed after it.
 4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
     lines of the server itself, and before the server is started again.
@@ -34,7 +34,7 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.families import Family
+from onethrone.nemesis.injector.process_tree import ProcessTree
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, SURVIVED, Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later
 
@@ -116,12 +116,12 @@ class AttachedServer(ServerProcess):
             raise Refused("%s is not killed, because there is no command to start it" % self.definition["what"])
         self._requested_stop, self._starting = how, False
         if proc is not None:
-            family = self.family
+            tree = self.tree
             if how == "stop":
                 yield from self._stop(proc)
             escalated = how == "stop" and linux.alive(proc)
             until = time.monotonic() + DEADLINES.scaled(COMMAND_S)
-            while left := _kill(family):
+            while left := _kill(tree):
                 if time.monotonic() > until:
                     raise Refused(SURVIVED % left[0].pid)
                 yield 0.001
@@ -136,10 +136,10 @@ class AttachedServer(ServerProcess):
 
     def _stop(self, proc: linux.Identity) -> Generator[float, None, None]:
         if self.definition["hold"]:
-            self.family.members()  # while they still have their parents
+            self.tree.members()  # while they still have their parents
             yield from _output(self.definition["hold"], DEFAULT_STOP_S)
             return
-        self.family.signal(signal.SIGTERM)
+        self.tree.signal(signal.SIGTERM)
         until = time.monotonic() + DEFAULT_STOP_S
         while linux.alive(proc) and time.monotonic() < until:
             yield 0.005
@@ -163,7 +163,7 @@ class AttachedServer(ServerProcess):
     def watchdog_state(self) -> dict[str, Any]:
         """What `restore` takes."""
         proc = None if self.proc is None else list(self.proc)
-        state = {"who": proc, "family": sorted(self.family.known), "paused": bool(self.paused), "start": None}
+        state = {"who": proc, "family": sorted(self.tree.known), "paused": bool(self.paused), "start": None}
         if self.down or self._starting:
             state.update({key: self.definition[key] for key in ("start", "find", "program", "what")})
         return state
@@ -175,7 +175,7 @@ class AttachedServer(ServerProcess):
             return
         requested, self._requested_stop, self.proc = self._requested_stop, "", None
         if self.paused:  # what it has left behind is its owner's business again
-            self.family.signal(signal.SIGCONT)
+            self.tree.signal(signal.SIGCONT)
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
         killed = {"how": "signal", "code": int(signal.SIGKILL)} if requested == "kill" else {"how": None, "code": None}
@@ -190,7 +190,7 @@ class AttachedServer(ServerProcess):
     # ---- its process -----------------------------------------------------------------------------------------------
 
     def _halt(self, number: int) -> bool:
-        return bool(self.family.signal(number))
+        return bool(self.tree.signal(number))
 
     def _watch(self) -> Task:
         searched_at = 0.0
@@ -205,7 +205,7 @@ class AttachedServer(ServerProcess):
             searched_at = time.monotonic()
             if self.proc is not None and self.down and not starting:  # its owner does not know that it is to be down
                 self._requested_stop = "kill"
-                _kill(self.family)
+                _kill(self.tree)
             elif self.proc is not None and self.paused:  # nor that it is to be paused
                 with contextlib.suppress(Refused):  # without a watchdog, nobody would resume it if we died
                     self._update_watchdog()
@@ -217,7 +217,7 @@ class AttachedServer(ServerProcess):
         if self.proc is None:
             proc = yield from _process(self.definition)
             if self.proc is None and proc is not None:
-                self.proc, self.family = proc, Family(proc)
+                self.proc, self.tree = proc, ProcessTree(proc)
                 self.starts += 1
         self._starting = self._starting and self.proc is None
         return self.proc is not None
@@ -227,11 +227,11 @@ class AttachedServer(ServerProcess):
         self._later(next(task), lambda: self._run_in_background(task))
 
 
-def _kill(family: Family) -> list[linux.Process]:
+def _kill(tree: ProcessTree) -> list[linux.Process]:
     """Returns the processes that got SIGKILL.  Without a guardian, a child born just before it would be lost to us."""
-    if len(family.members()) > 1:
-        family.signal(signal.SIGSTOP)
-    return family.signal(signal.SIGKILL)
+    if len(tree.members()) > 1:
+        tree.signal(signal.SIGSTOP)
+    return tree.signal(signal.SIGKILL)
 
 
 def check_attached(definition: object) -> dict[str, Any]:
@@ -257,7 +257,7 @@ def restore(state: dict[str, Any]) -> str:
     Returns why the server is not running; empty if it is.
     """
     known = [linux.Identity(*proc) for proc in (state["who"], *state.get("family", [])) if proc]
-    Family(None, known).signal(signal.SIGCONT)
+    ProcessTree(None, known).signal(signal.SIGCONT)
     if "find" not in state:
         return ""
     task = _restart(state)

@@ -115,7 +115,7 @@ class Host:
                 "table": table or bool(self.rules.faults),
                 "queues": sorted({*devices, *self.queues.devices()}),
                 "servers": [list(server.proc) for server in running if server.proc is not None],
-                "guardians": [list(life.guardian) for server in self.servers.values() for life in server.lives],
+                "guardians": [list(tree.guardian) for server in self.servers.values() for tree in server.trees],
                 "attached": [server.watchdog_state() for server in attached],
                 "clocks": [server.name for server in self.servers.values() if server.clock is not None],
                 "host_clock": self.clock.watchdog_state(),

@@ -6,7 +6,7 @@ it is paused at once.
 
 The rules:
 
-1.  Signals go to every process of the server (`nemesis.injector.families`).  When its first process exits, the others
+1.  Signals go to all server processes (`nemesis.injector.process_tree`).  When its first process exits, the others
     are killed, and the server has ended once they are gone.
 2.  A signal counts when /proc shows what it did to each process: gone, or every thread stopped, or none stopped.
 3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.  So are its
@@ -41,8 +41,8 @@ from onethrone.nemesis.injector import clocks, exits, linux, state_files, syncs
 from onethrone.nemesis.injector.container import Container
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.families import Family, GuardedFamily
 from onethrone.nemesis.injector.health import Health
+from onethrone.nemesis.injector.process_tree import GuardedProcessTree, ProcessTree
 from onethrone.nemesis.injector.terminal import Terminal
 
 Operation = Generator[float, None, dict[str, Any]]
@@ -76,9 +76,9 @@ class ServerProcess:
         self._run_folder = os.path.dirname(folder)
         self._notify = notify
         self.proc: linux.Identity | None = None
-        self.family = Family(None)
+        self.tree = ProcessTree(None)
         """The processes of its latest start."""
-        self.lives: list[GuardedFamily] = []
+        self.trees: list[GuardedProcessTree] = []
         """The starts of which something may still run, such as a helper.  The latest is last."""
         self.should_run = False
         self.down: set[str] = set()
@@ -144,7 +144,7 @@ class ServerProcess:
         escalated = False
         if how == "stop":
             if not self._container.stop():
-                self.family.signal(signal.SIGTERM)
+                self.tree.signal(signal.SIGTERM)
             until = time.monotonic() + self._stop_s
             while self._is_alive() and self.proc == proc and time.monotonic() < until:
                 yield 0.005
@@ -186,9 +186,9 @@ class ServerProcess:
         if proc is None:
             return {"pid": None, "down": True}
         while not self.paused:
-            self.family.signal(signal.SIGCONT, helpers=True)  # the pause may have caught one as it was started
+            self.tree.signal(signal.SIGCONT, helpers=True)  # the pause may have caught one as it was started
             traced = yield from _still_traced(self.pids())
-            members, waited_s = self.family.members(), time.monotonic() - started
+            members, waited_s = self.tree.members(), time.monotonic() - started
             stopped = traced or [own.pid for own in members if "T" in linux.thread_states(own.pid).values()]
             parents = {process.parent for process in members}
             busy = any(process.state in "Rt" and process.pid in parents for process in members)
@@ -231,7 +231,7 @@ class ServerProcess:
         """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
         if self.health is not None:
             self.health.close()
-        left = [pid for life in self.lives for pid in life.destroy()]
+        left = [pid for tree in self.trees for pid in tree.destroy()]
         supervisor, self.syncs = self.syncs, None
         if supervisor is not None:
             supervisor.close()
@@ -254,9 +254,9 @@ class ServerProcess:
         if self.syncs is not None and self.syncs.exit_code() is not None:
             self._on_supervisor_exit(self.syncs.exit_code())
         proc, requested = self.proc, self._requested_stop
-        code = None if proc is None else self.lives[-1].exit_code()
-        self.lives = [life for life in self.lives if life.first == proc or not life.is_over()]
-        if proc is None or code is None or self.family.signal(signal.SIGKILL) or self._container.has_output():
+        code = None if proc is None else self.trees[-1].exit_code()
+        self.trees = [tree for tree in self.trees if tree.first == proc or not tree.is_over()]
+        if proc is None or code is None or self.tree.signal(signal.SIGKILL) or self._container.has_output():
             return
         if failure := self._container.pop_failure():
             self._notify("container-failed", server=self.name, error=failure)
@@ -355,12 +355,12 @@ class ServerProcess:
 
     def pids(self) -> list[int]:
         """Every process of the server."""
-        return [process.pid for process in self.family.members()]
+        return [process.pid for process in self.tree.members()]
 
     def own_members(self) -> list[linux.Process]:
         """The same without the first one, if that is a `supervisor` of ours: its clock and its pace must stay true."""
-        ours = self.family.first if self.definition.get("supervisor") else None
-        return [process for process in self.family.members() if process.identity != ours]
+        ours = self.tree.first if self.definition.get("supervisor") else None
+        return [process for process in self.tree.members() if process.identity != ours]
 
     def own_processes(self) -> list[linux.Identity]:
         return [process.identity for process in self.own_members()]
@@ -372,7 +372,7 @@ class ServerProcess:
 
     def _spared(self) -> dict[str, list[int]]:
         """For the evidence of a fault: the daemons that a candidate has left running, in this life or before."""
-        daemons = [pid for life in self.lives for pid in life.daemons()] if self._terminal is not None else []
+        daemons = [pid for tree in self.trees for pid in tree.daemons()] if self._terminal is not None else []
         return {"daemons": daemons} if daemons else {}
 
     def _states(self) -> list[str]:
@@ -383,7 +383,7 @@ class ServerProcess:
         if self.proc is not None:  # most are in its group, and a triggered fault has no time to search first
             for leader in filter(None, (self._container.init, self.proc)):
                 linux.signal_group(leader, number)
-        return bool(self.family.signal(number))
+        return bool(self.tree.signal(number))
 
     def _is_alive(self) -> bool:
         self.reap()
@@ -394,11 +394,11 @@ class ServerProcess:
         until = time.monotonic() + DEADLINES.scaled(5)
         while linux.alive(proc) and self.paused:
             self._halt(signal.SIGSTOP)
-            running = self.family.running()
+            running = self.tree.running()
             if running and self.syncs is not None:  # a thread whose sync is held stops as soon as that returns
                 held = (yield from self.syncs.ask("held"))["threads"]
                 syncs.stop_beside(held, running if self.paused else ())
-                running = self.family.running(held)
+                running = self.tree.running(held)
             if not running:
                 break
             if time.monotonic() > until:
@@ -424,7 +424,7 @@ class ServerProcess:
                     environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
                 if definition.get("syncs"):
                     self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition, self.sync_faults)
-                life = GuardedFamily(
+                tree = GuardedProcessTree(
                     self.syncs.wrapped(definition) if self.syncs else definition["argv"],
                     cwd=definition.get("cwd") or None,
                     env=environment,
@@ -434,8 +434,8 @@ class ServerProcess:
                 )
         except OSError as error:
             raise Refused("%s cannot be started: %s" % (self.name, error)) from None
-        self.lives.append(life)
-        self.family, self.proc = life, life.first
+        self.trees.append(tree)
+        self.tree, self.proc = tree, tree.first
         self.starts += 1
         if self.health is not None:
             self.health.on_start()

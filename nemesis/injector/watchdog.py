@@ -33,7 +33,7 @@ from typing import Any
 
 from onethrone.nemesis.injector import addresses, attached, linux, net, packet_queues, vdso, wall_clock
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.families import Family
+from onethrone.nemesis.injector.process_tree import ProcessTree
 from onethrone.nemesis.injector.volume import unmount
 
 DELETE_RULES_S = 20.0
@@ -120,16 +120,16 @@ def heal_folder(folder: str) -> dict[str, list[Any]] | None:
         if proc is not None:
             linux.kill_one(linux.Identity(*proc))
     servers = [proc for proc in (linux.Identity(*proc) for proc in state.get("servers", [])) if linux.alive(proc)]
-    servers = servers or [process.identity for process in _family(state).members()]
+    servers = servers or [process.identity for process in _tree(state).members()]
     stuck = heal(state, 0.0)
     _save_stuck(path, state, stuck)
     return {"ended": [proc.pid for proc in servers if not linux.alive(proc)], "stuck": stuck}
 
 
-def _family(state: dict[str, Any]) -> Family:
+def _tree(state: dict[str, Any]) -> ProcessTree:
     """The processes of all our servers."""
     servers, guardians = ([linux.Identity(*proc) for proc in state.get(key, [])] for key in ("servers", "guardians"))
-    return Family(None, servers, guardians)
+    return ProcessTree(None, servers, guardians)
 
 
 def _save_stuck(path: str, state: dict[str, Any], stuck: list[str]) -> None:
@@ -166,19 +166,19 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         if not packet_queues.delete_root(device)
     ]
     stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
-    family = _family(state)
-    _heal_clocks(state.get("clocks", []), family)
+    tree = _tree(state)
+    _heal_clocks(state.get("clocks", []), tree)
     clock_error = wall_clock.heal(state.get("host_clock"))
     if clock_error:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
     stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
-    family.signal(signal.SIGCONT, helpers=True)
+    tree.signal(signal.SIGCONT, helpers=True)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
         stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
     until = time.monotonic() + heal_after_s
-    while time.monotonic() < until and family.members(helpers=True):
+    while time.monotonic() < until and tree.members(helpers=True):
         time.sleep(0.05)
-    stuck.extend("our server cannot be killed (process %d)" % pid for pid in family.destroy())
+    stuck.extend("our server cannot be killed (process %d)" % pid for pid in tree.destroy())
     stuck.extend(filter(None, [addresses.why_not_restored()]))
     for path in state.get("mounts", []):
         unmount(path)
@@ -203,9 +203,9 @@ def _delete_files(state: dict[str, Any]) -> None:
         _delete(path)
 
 
-def _heal_clocks(clocks: list[str], family: Family) -> None:
+def _heal_clocks(clocks: list[str], tree: ProcessTree) -> None:
     if clocks:
-        vdso.heal(process.identity for process in family.members(helpers=True))
+        vdso.heal(process.identity for process in tree.members(helpers=True))
 
 
 def _remove_rules(within_s: float) -> bool:

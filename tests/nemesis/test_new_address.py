@@ -11,7 +11,7 @@ import pytest
 from onethrone.harness.hosts.address_book import SPARES, AddressBook
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems.interface import Node
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.nemesis.faults import Fault, When, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
@@ -105,7 +105,7 @@ def test_a_night_of_moves_needs_few_addresses_and_never_gives_one_to_two_hosts()
 
 def test_an_address_in_a_log_means_the_host_that_has_it_now() -> None:
     book, nodes = AddressBook(), {host: Node(host, int(host[1]), home) for host, home in HOMES.items()}
-    names = ServerNames(nodes, {host: [f"id{host}"] for host in nodes}, owners=book.owners)
+    names = NameIndex(nodes, {host: [f"id{host}"] for host in nodes}, owners=book.owners)
     book.rotate(["n1", "n2"], HOMES)
     book.fresh(["n3"], HOMES)
     resolved = [names.resolve(f"10.42.0.{last}:7000", "n1") for last in (1, 2, 3, 51, 52)]

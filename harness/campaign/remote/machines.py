@@ -42,11 +42,11 @@ from onethrone.harness.systems.toml_system import sources
 T = TypeVar("T")
 
 LEASE_S = 30.0
-"""Seconds of silence after which a controller and a deputy give each other up."""
+"""Seconds of silence after which a controller and a runner give each other up."""
 CALL_S, LIST_S = 1.0, 2.0
-"""Seconds between two calls to a deputy that has no new job, and between two listings of the workers."""
+"""Seconds between two calls to a runner that has no new job, and between two listings of the workers."""
 START_S = 120.0
-"""Deadline for a deputy's start, and for its first reply."""
+"""Deadline for a runner's start, and for its first reply."""
 KIT_BYTES_PER_S = 1 << 20
 KIT_BYTES_AT_ONCE = 256 << 20
 """The slowest network that a kit is expected to cross, and how much of it may be under way to all workers."""
@@ -91,9 +91,9 @@ class _Link:
             return list(await self._client.nthreads())
 
     async def start(self, worker: str, session: str) -> Reply:
-        """Start a deputy, and send it the kit."""
+        """Start a runner, and send it the kit."""
         try:
-            digest = await self._run(worker, START_S, relay.start_deputy, session, LEASE_S)
+            digest = await self._run(worker, START_S, relay.start_runner, session, LEASE_S)
         except (ImportError, AttributeError):
             digest = b""
         if digest != self._digest:
@@ -103,12 +103,12 @@ class _Link:
             return await self.call(worker, session, self._kit, START_S + len(self._kit) / KIT_BYTES_PER_S)
 
     async def call(self, worker: str, session: str, message: bytes, deadline_s: float) -> Reply:
-        reply = await self._run(worker, deadline_s, relay.call_deputy, session, message)
+        reply = await self._run(worker, deadline_s, relay.call_runner, session, message)
         return msgspec.msgpack.decode(reply, type=Reply)
 
     async def dismiss(self, worker: str, session: str) -> None:
         with contextlib.suppress(Exception):  # its lease ends anyway
-            await self._run(worker, CLOSE_S, relay.call_deputy, session, None)
+            await self._run(worker, CLOSE_S, relay.call_runner, session, None)
 
     async def _run(self, worker: str, deadline_s: float, function: Callable[..., Any], *arguments: Any) -> bytes:
         async with asyncio.timeout(deadline_s):
@@ -255,13 +255,13 @@ class Machine:
             self._on_change(_one_line(problem))
 
     def lose(self, why: str) -> None:
-        """Give up its deputy, and say so if it had one."""
+        """Give up its runner, and say so if it had one."""
         if self._session:
             self._note(why)
         self.give_up(why)
 
     def give_up(self, why: str) -> Future[None]:
-        """Give up its deputy and its jobs, and back off.  The result is done when the deputy has cleaned up."""
+        """Give up its runner and its jobs, and back off.  The result is done when the runner has cleaned up."""
         if self._call is not None:
             self._call.cancel()
         for name, job in self._jobs.items():
@@ -319,7 +319,7 @@ class Machines:
             self._machines[name] = Machine(link, name, functools.partial(self._on_change, name))
 
     def close(self) -> None:
-        """Dismiss every deputy.  Waits for twice `CLOSE_S` at most."""
+        """Dismiss every runner.  Waits for twice `CLOSE_S` at most."""
         if self._listing is not None:
             self._listing.cancel()
         wait([machine.give_up("the campaign has ended") for machine in self], CLOSE_S)

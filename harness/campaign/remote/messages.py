@@ -1,4 +1,4 @@
-"""What travels between a controller and a deputy, as MessagePack: one `Kit`, then `Request`s, each with its `Reply`."""
+"""What travels between a controller and a runner, as MessagePack: one `Kit`, then `Request`s, each with its `Reply`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ Files = dict[bytes, File]
 
 
 class Kit(msgspec.Struct):
-    """What a deputy needs of the controller's machine (`harness.campaign.remote.mirror`).  Paths are absolute."""
+    """What a runner needs of the controller's machine (`harness.campaign.remote.mirror`).  Paths are absolute."""
 
     campaign: bytes
     cwd: bytes
@@ -54,7 +54,7 @@ class Kit(msgspec.Struct):
     named: list[bytes]
     """The paths that a plan or a system file may name."""
     secrets: str = ""
-    """Those of Compose files, which the deputy keeps in its environment."""
+    """Those of Compose files, which the runner keeps in its environment."""
 
 
 class Order(msgspec.Struct):

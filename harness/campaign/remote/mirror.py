@@ -1,6 +1,6 @@
 """The user's files on a worker, and the worker's paths in what comes back.  No file system is shared.
 
-The model.  A deputy's scratch folder, its *root*, mirrors the controller's machine: the campaign's folder, the working
+The model.  A runner's scratch folder, its *root*, mirrors the controller's machine: the campaign's folder, the working
 directory and each file of the user's lie at ROOT + their path here.  So a relative path means the same on both sides.
 An absolute path gets the root on its way out, and loses it on its way back.
 
@@ -156,7 +156,7 @@ def _pack(path: Path, *, follow_link: bool) -> File:
 
 
 class Mirror:
-    """A deputy's copy of what it needs of the controller's machine."""
+    """A runner's copy of what it needs of the controller's machine."""
 
     def __init__(self, root: Path, kit: Kit) -> None:
         """Unpack the kit into an empty folder.  Raises OSError."""

@@ -1,7 +1,7 @@
-"""The two functions that a controller calls inside a Dask worker.  They start its deputy, and pass messages on.
+"""The two functions that a controller calls inside a Dask worker.  They start its runner, and pass messages on.
 
 A worker serves many campaigns, for weeks.  So it loads nothing of them, not even most of Onethrone, and keeps one
-deputy for each.  On the deputy's pipes, each message follows its length in `HEADER_BYTES` bytes.
+runner for each.  On the runner's pipes, each message follows its length in `HEADER_BYTES` bytes.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ from onethrone.harness.series.child import CHILD_MODULE
 
 HEADER_BYTES = 8
 
-_deputies: dict[str, tuple[str, Process]] = {}
+_runners: dict[str, tuple[str, Process]] = {}
 """The session and the process, by campaign."""
 
 
-async def start_deputy(campaign: str, session: str, lease_s: float) -> bytes:
-    """Replace the campaign's deputy, which an earlier session may have left.  Returns its `code_digest`."""
+async def start_runner(campaign: str, session: str, lease_s: float) -> bytes:
+    """Replace the campaign's runner, which an earlier session may have left.  Returns its `code_digest`."""
     logging.getLogger("distributed.worker").addFilter(_is_news)
-    for name, (_, earlier) in list(_deputies.items()):
+    for name, (_, earlier) in list(_runners.items()):
         if name == campaign or earlier.returncode is not None:
-            del _deputies[name]
+            del _runners[name]
             _stop(earlier)
-    argv = ["-P", "-m", CHILD_MODULE, str(os.getpid()), "deputy", str(lease_s)]
+    argv = ["-P", "-m", CHILD_MODULE, str(os.getpid()), "runner", str(lease_s)]
     process = await asyncio.create_subprocess_exec(
         sys.executable, *argv, stdin=PIPE, stdout=PIPE, start_new_session=True
     )
-    _deputies[campaign] = session, process
+    _runners[campaign] = session, process
     return await _receive(process)
 
 
-async def call_deputy(campaign: str, session: str, message: bytes | None) -> bytes:
-    """The deputy's reply.  With None it is dismissed instead.  Raises RuntimeError if it is gone."""
-    its_session, process = _deputies.get(campaign, ("", None))
+async def call_runner(campaign: str, session: str, message: bytes | None) -> bytes:
+    """The runner's reply.  With None it is dismissed instead.  Raises RuntimeError if it is gone."""
+    its_session, process = _runners.get(campaign, ("", None))
     if process is None or its_session != session or process.returncode is not None:
         raise RuntimeError("the campaign's process there has ended")
     if message is None:
@@ -69,4 +69,4 @@ def _stop(process: Process) -> None:
 
 def _is_news(record: logging.LogRecord) -> bool:
     """Dask would log a line for each call, every second of the night."""
-    return record.args != (call_deputy.__name__,)
+    return record.args != (call_runner.__name__,)

@@ -26,7 +26,7 @@ from onethrone.harness import UsageError, masking
 from onethrone.harness.common import files
 from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
 from onethrone.harness.systems.compose.copies import Copy, Header
-from onethrone.harness.systems.compose.keys import Finding, Rule
+from onethrone.harness.systems.compose.keys import NotedKey, Rule
 from onethrone.harness.systems.compose.model import Model
 from onethrone.harness.systems.containers import Service
 
@@ -199,12 +199,12 @@ def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) ->
     return whole
 
 
-def _refuse(path: Path, problems: Sequence[Finding]) -> None:
+def _refuse(path: Path, problems: Sequence[NotedKey]) -> None:
     if problems:
         raise UsageError("\n".join(f"{path}: {problem}" for problem in dict.fromkeys(problems)))
 
 
-def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[Finding]:
+def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[NotedKey]:
     for name in whole.services:
         for key, mount, content in whole.mounts_of(name):
             source, reason, remedy = content.file, "", "Remove it, or mount only the files that the service needs."
@@ -218,20 +218,20 @@ def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[Finding]:
                 elif key != "volumes" or os.path.islink(source):
                     reason, remedy = "there is no such file", "Create it."
             if reason:
-                yield Finding(f"service {name}", f"{key}: {source}", Rule("refused", reason, remedy))
+                yield NotedKey(f"service {name}", f"{key}: {source}", Rule("refused", reason, remedy))
 
 
-def _name_problems(whole: Model) -> Iterator[Finding]:
+def _name_problems(whole: Model) -> Iterator[NotedKey]:
     for name in whole.services:
         for alias in dict.fromkeys(filter(None, whole.aliases_of(name, 1))):
             if not _DNS_NAME.fullmatch(alias):
                 rule = Rule("refused", "it is not a valid host name", "Use only letters, digits, dots and hyphens.")
-                yield Finding(f"service {name}", f"the name {alias!r}", rule)
+                yield NotedKey(f"service {name}", f"the name {alias!r}", rule)
         for own in set(whole.containers_of(name)) & whole.services.keys() - {name}:
-            yield Finding(f"service {own}", "", Rule("refused", f"a replica of {name} has this name", "Rename it."))
+            yield NotedKey(f"service {own}", "", Rule("refused", f"a replica of {name} has this name", "Rename it."))
 
 
-def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[Finding]:
+def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[NotedKey]:
     """A static address does no harm as long as nothing uses it."""
     used = [(each.entrypoint, each.command, each.environment, each.healthcheck) for each in whole.services.values()]
     text = b"\n".join(
@@ -242,7 +242,7 @@ def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterato
             if re.search(rb"(?<![\d.])%s(?!\d)" % re.escape(address.encode()), text):
                 reason = "a command, a variable or a mounted file relies on it, but the lab chooses all addresses"
                 rule = Rule("refused", reason, f"Write the name {name} there, or 0.0.0.0 where a server listens.")
-                yield Finding(f"service {name}", f"networks: the static address {address}", rule)
+                yield NotedKey(f"service {name}", f"networks: the static address {address}", rule)
 
 
 # ---- the secrets of a copy -------------------------------------------------------------------------------------------

@@ -140,7 +140,7 @@ _NAMED = ("networks", "/networks", "/volumes", "/secrets", "/configs")
 """Tables whose keys are names that the user chose."""
 
 
-class Finding(NamedTuple):
+class NotedKey(NamedTuple):
     """A key that is noted or refused, and whose it is: "service db", "volume data", or "" for the top level."""
 
     owner: str
@@ -160,7 +160,7 @@ def rule_of(key: str, value: object) -> tuple[str, Rule]:
     return key.lstrip("/"), UNKNOWN
 
 
-def findings(model: Mapping[str, Any]) -> list[Finding]:
+def findings(model: Mapping[str, Any]) -> list[NotedKey]:
     """The keys that are noted or refused, in what `config` printed."""
     parts = [(f"service {name}", "", service) for name, service in model.get("services", {}).items()]
     for key, table in model.items():
@@ -168,11 +168,11 @@ def findings(model: Mapping[str, Any]) -> list[Finding]:
             parts += [(f"{key[:-1]} {name}", f"/{key}", entry) for name, entry in table.items()]
         elif key != "services" and not key.startswith("x-"):
             parts.append(("", f"/{key}", table))
-    every = (Finding(owner, *rule_of(*leaf)) for owner, key, value in parts for leaf in _leaves(key, value))
+    every = (NotedKey(owner, *rule_of(*leaf)) for owner, key, value in parts for leaf in _leaves(key, value))
     return list(dict.fromkeys(finding for finding in every if finding.rule.treatment in ("noted", "refused")))
 
 
-def notes(ignored: list[Finding]) -> list[str]:
+def notes(ignored: list[NotedKey]) -> list[str]:
     """One sentence for each key that is noted, with all who have it."""
     owners: dict[tuple[str, str], list[str]] = {}
     for finding in ignored:

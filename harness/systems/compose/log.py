@@ -35,16 +35,16 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.harness.systems.toml_system.log import WHEN_READ, PatternLogParser
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 
 RESTARTED_INSIDE = "(something in its container has started it again)"
 
 
-class MemberNames(ServerNames):
+class MemberNames(NameIndex):
     """The names of the members.  A service's own names come first, as in `db2`, `db2:7000` or `rabbit@db2`."""
 
     def __init__(self, services: Mapping[str, Service], *arguments: Any) -> None:
-        """`services` are by host.  The other arguments are those of `ServerNames`."""
+        """`services` are by host.  The other arguments are those of `NameIndex`."""
         super().__init__(*arguments)
         every = [name for one in services.values() for name in {one.name, *one.aliases}]
         self._own = {

@@ -4,7 +4,7 @@
     python3 candidate_on_host.py commands.json read     the injector's reader: lasts as long as the run
 
 The model.  Faults reach the stand-in's session.  They spare the keeper, which has the mark of a helper, and with it the
-daemons that have a session of their own (`nemesis.injector.families`).
+daemons that have a session of their own (`nemesis.injector.process_tree`).
 
     injector
       reader             owns the terminal and `server.log`, stamps and folds the lines, and runs the probe
@@ -145,7 +145,7 @@ def tell_reader(**fields: Any) -> None:
 # ---- one life of the candidate ---------------------------------------------------------------------------------------
 
 
-class Life:
+class CandidateLauncher:
     """The stand-in, the keeper and the candidate's process before its `exec`.  Each is a fork of the one before."""
 
     def __init__(self, commands: common.Commands) -> None:
@@ -273,7 +273,7 @@ def run(commands: common.Commands) -> int:
         commands.create_files()
         commands.mark_running()
     commands.chown(1)  # a candidate may open /dev/stdout again
-    return Life(commands).run()
+    return CandidateLauncher(commands).run()
 
 
 # ---- the reader ------------------------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.harness.systems.toml_system.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility, stored_state
 
@@ -101,7 +101,7 @@ class PatternLogParser:
     def __init__(
         self,
         host: str,
-        names: ServerNames,
+        names: NameIndex,
         log: PatternSet,
         poll: PatternSet,
         stored: PatternSet,

@@ -24,7 +24,7 @@ from typing import Literal
 from onethrone.checker.schema import Members
 from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.placeholders import OF_MEMBER, fill
 from onethrone.harness.systems.toml_system.tables import MembershipTable
 from onethrone.harness.workloads.interface import OutcomeUnknown
@@ -69,7 +69,7 @@ class MemberCommands:
     """
 
     table: MembershipTable
-    names: ServerNames
+    names: NameIndex
     values: Callable[[str, Sequence[str]], Mapping[str, str]]
     argv: Callable[[str, str, float], Sequence[str]]
 

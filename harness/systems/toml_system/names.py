@@ -9,7 +9,7 @@ The model.  A server has one `id`, and any number of other names.  A name is loo
 
 The first step that finds a server decides.  If it finds two, the name stands for nobody.
 
->>> names = ServerNames({"n1": Node("n1", 1, "10.0.0.1"), "n2": Node("n2", 2, "10.0.0.2")}, {"n1": ["a"], "n2": ["b"]})
+>>> names = NameIndex({"n1": Node("n1", 1, "10.0.0.1"), "n2": Node("n2", 2, "10.0.0.2")}, {"n1": ["a"], "n2": ["b"]})
 >>> names.learn("n2", "5f3a81c2-7d10-4c55-9d0e-2b1f6a7c8d90")
 >>> [names.resolve(name, "n1") for name in ("a", "5f3a", "http://10.0.0.2:2380", "10.0.0.20")]
 ['a', 'b', 'b', None]
@@ -33,7 +33,7 @@ _LONG_HEX = re.compile(r"[0-9a-f-]{16,}")
 _WORD = re.compile(r"[\w.-]+|(?<=\[)[0-9a-f:]+(?=\])")
 
 
-class ServerNames:
+class NameIndex:
     """The names of an ensemble's servers.  Each host's thread may `learn` that host's names while others `resolve`.
 
     Args:
@@ -114,7 +114,7 @@ def _abbreviates(one: str, other: str) -> bool:
     return len(short) >= PREFIX_MIN and long.startswith(short) and _LONG_HEX.fullmatch(long) is not None
 
 
-class OwnNames(ServerNames):
+class OwnNames(NameIndex):
     """The names in one server's imported log.  Only its own are known, and any other name stands for itself."""
 
     def __init__(self, identity: str, aliases: Sequence[str]) -> None:
@@ -125,7 +125,7 @@ class OwnNames(ServerNames):
         return name in self.of(self._identity)
 
     def resolve(self, name: str, speaker: str) -> str | None:
-        """See `ServerNames.resolve`.  None for a word that means "nobody"."""
+        """See `NameIndex.resolve`.  None for a word that means "nobody"."""
         if any(name == own or _abbreviates(name, own) for own in self.of(self._identity)):
             return self._identity
         return None if name.lower() in _NOBODY else name

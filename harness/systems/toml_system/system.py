@@ -48,7 +48,7 @@ from onethrone.harness.systems.toml_system import (
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.membership import KEYS, MemberCommands
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import parse, read_document
@@ -143,7 +143,7 @@ class TomlSystem:
     """The system that a file describes.  With `attached`, its servers are already running."""
 
     Settings: Any = None
-    _create_names: Callable[..., ServerNames] = ServerNames
+    _create_names: Callable[..., NameIndex] = NameIndex
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached

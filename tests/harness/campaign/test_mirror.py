@@ -33,8 +33,8 @@ LOAD = """
 import sys, msgspec
 from pathlib import Path
 from onethrone.harness.campaign import plan
-from onethrone.harness.campaign.remote import deputy, messages, mirror
-deputy.Deputy(Path(sys.argv[1]), msgspec.msgpack.decode(sys.stdin.buffer.read(), type=messages.Kit))
+from onethrone.harness.campaign.remote import runner, messages, mirror
+runner.JobRunner(Path(sys.argv[1]), msgspec.msgpack.decode(sys.stdin.buffer.read(), type=messages.Kit))
 for path in sorted(mirror.uploads_of(plan.load(Path("results/campaign.toml")))):
     print(path.name, (path / "link" if path.is_dir() else path).read_text())
 """

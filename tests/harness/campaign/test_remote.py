@@ -106,17 +106,17 @@ def assert_counted_once(campaign: Path, *lost: str) -> None:
     assert summary(campaign)["harness_failed"] == 0
 
 
-def test_a_deputy_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
+def test_a_runner_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
     kit = Kit(b"/srv/night", b"/srv", b"/home/me", QUICK, {}, [])
-    command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "deputy", "0.2"]
+    command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "runner", "0.2"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as deputy:
-        assert deputy.stdin is not None
-        assert deputy.stdout is not None
-        deputy.stdin.write(framed(msgspec.msgpack.encode(kit)))
-        deputy.stdin.flush()  # and it stays open, like that of a frozen worker
-        assert deputy.wait(120) == 0
-        assert b"simulate" in deputy.stdout.read()  # it had offered to take a batch
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as runner:
+        assert runner.stdin is not None
+        assert runner.stdout is not None
+        runner.stdin.write(framed(msgspec.msgpack.encode(kit)))
+        runner.stdin.flush()  # and it stays open, like that of a frozen worker
+        assert runner.wait(120) == 0
+        assert b"simulate" in runner.stdout.read()  # it had offered to take a batch
     assert not list(tmp_path.iterdir())
 
 

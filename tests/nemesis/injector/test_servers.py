@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems.toml_system import commands_on_host
-from onethrone.nemesis.injector.families import HELPER_MARK
+from onethrone.nemesis.injector.process_tree import HELPER_MARK
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab

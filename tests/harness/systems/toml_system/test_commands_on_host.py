@@ -17,7 +17,7 @@ from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.families import Family
+from onethrone.nemesis.injector.process_tree import ProcessTree
 from tests.harness.systems.toml_system.on_host import USER, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
@@ -71,7 +71,7 @@ def test_log_files_that_cannot_be_read_are_named(python: str) -> None:
 
 def test_the_family_of_a_server_has_its_daemon_but_not_our_polls() -> None:
     with running(sys.executable, f"{DAEMON}; exec sleep 1000", poll="exec sleep 4") as server:
-        family = Family(linux.identity(server.process.pid))
+        family = ProcessTree(linux.identity(server.process.pid))
 
         def commands(helpers: bool) -> set[str]:
             pids = ",".join(str(process.pid) for process in family.members(helpers))

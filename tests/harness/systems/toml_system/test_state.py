@@ -19,7 +19,7 @@ from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.log_parsing import signature_of
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.systems.toml_system.names import ServerNames
+from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet, problems
 from tests.checker.story import Story, cut
 from tests.support.toml_systems import NODES, answer, load_system, parse, refused
@@ -365,7 +365,7 @@ def test_long_errors_leave_the_summary_short() -> None:
     ],
 )
 def test_a_server_has_many_names(name: str, host: str | None) -> None:
-    names = ServerNames(NODES, {own: [f"id{node.sid}", str(node.sid - 1), "self"] for own, node in NODES.items()})
+    names = NameIndex(NODES, {own: [f"id{node.sid}", str(node.sid - 1), "self"] for own, node in NODES.items()})
     for own, alias in (("n2", UUID), ("n3", "77e0"), ("n1", "shared"), ("n3", "shared")):
         names.learn(own, alias)
     assert names.resolve(name, "n1") == (host and names.identity(host))

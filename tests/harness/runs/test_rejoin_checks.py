@@ -16,7 +16,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.probation import Probations
+from onethrone.harness.runs.rejoin_checks import RejoinChecks
 from onethrone.harness.runs.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers, RunningServer
@@ -40,15 +40,15 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         leads = {"sid": 1, "role": "LEADING", "leader": 1, "epoch": 1, "established": True}
         monitor.report("n1", "state", leads, controller_ns=recorder.origin_ns)
         monitor.faults_in_force = True
-        probations = Probations(
+        checks = RejoinChecks(
             Profile("toy", (), Timing(detect_s=1.0, boot_bound_s=0.01)), monitor, send_all, decisions.__setitem__
         )
         for host in ("n2", "n1"):
-            probations.begin(host, "f1")
+            checks.begin(host, "f1")
         assert wait_for(decisions.copy, "a decision") == {"n1": "keep-data"}
         monitor.faults_in_force = False
         assert wait_for(lambda: decisions.get("n2"), "a decision on n2") == "repair"
-        probations.stop()
+        checks.stop()
 
 
 def test_the_data_of_attached_servers_is_out_of_reach() -> None:

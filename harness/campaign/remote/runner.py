@@ -70,12 +70,12 @@ def _ignore_signals() -> None:
 def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
     """The lease is a timer of the kernel, since a frozen worker can also block a read or a write."""
 
-    def exchange(reply: bytes, deputy: Deputy | None, wait_s: float) -> bytes:
+    def exchange(reply: bytes, runner: JobRunner | None, wait_s: float) -> bytes:
         signal.setitimer(signal.ITIMER_REAL, wait_s)
         replies.write(framed(reply))
         replies.flush()
-        while deputy is not None and not select.select([sys.stdin], [], [], POLL_S)[0]:
-            deputy.poll()
+        while runner is not None and not select.select([sys.stdin], [], [], POLL_S)[0]:
+            runner.poll()
         size = int.from_bytes(sys.stdin.buffer.read(HEADER_BYTES))
         if not size or len(message := sys.stdin.buffer.read(size)) < size:
             sys.exit(0)
@@ -83,14 +83,14 @@ def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
 
     kit = exchange(code_digest(), None, max(lease_s, CHECK_S))  # it may be large, and wait for its turn
     try:
-        deputy = Deputy(root, msgspec.msgpack.decode(kit, type=Kit))
+        runner = JobRunner(root, msgspec.msgpack.decode(kit, type=Kit))
     except (UsageError, HarnessError, OSError) as error:
         while True:
             exchange(msgspec.msgpack.encode(Reply(problem=str(error))), None, lease_s)
     del kit
     request = Request()
     while True:
-        message = exchange(msgspec.msgpack.encode(deputy.handle(request)), deputy, lease_s)
+        message = exchange(msgspec.msgpack.encode(runner.handle(request)), runner, lease_s)
         request = msgspec.msgpack.decode(message, type=Request)
 
 
@@ -102,7 +102,7 @@ class _Job:
     """The exit code and `why` of the run, once the child is its judge."""
 
 
-class Deputy:
+class JobRunner:
     """The jobs of one campaign on this machine."""
 
     def __init__(self, root: Path, kit: Kit) -> None:
@@ -229,7 +229,7 @@ class Deputy:
 
 
 def check(campaign: Path) -> int:
-    """A deputy's child: check this machine as the controller checked its own.  Prints what is wrong, in one line."""
+    """A runner's child: check this machine as the controller checked its own.  Prints what is wrong, in one line."""
     from onethrone.harness.campaign import host_check
 
     try:

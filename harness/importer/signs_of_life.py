@@ -39,7 +39,7 @@ _HAS_LEADER = re.compile(
 )
 
 
-class Life:
+class SignsOfLife:
     """Follows the lines of one server."""
 
     def __init__(self) -> None:

@@ -1,6 +1,6 @@
 """Decides whether a server can live with the data that a fault has changed.
 
-Its host keeps the server's good data during that *probation*, and puts it back by itself if the server exits
+Its host keeps the server's good data during that check, and puts it back by itself if the server exits
 (`nemesis.injector.data_faults`).  But only the controller knows whether a server that runs has rejoined.  The rules:
 
 1.  A server that has followed the leader, or led, for SERVE_S without a break keeps its data.
@@ -25,8 +25,8 @@ SERVE_S = 0.5
 """Seconds that a server must serve.  It may follow the leader, and then exit at its next message."""
 
 
-class Probations:
-    """The open probations of a run, each with a thread.  `fail(host, problem)` makes the run incomplete."""
+class RejoinChecks:
+    """The open checks of a run, each with a thread.  `fail(host, problem)` makes the run incomplete."""
 
     def __init__(
         self,
@@ -42,21 +42,21 @@ class Probations:
         self._send_all = send_all
         self._fail = fail
         self._latest: dict[str, tuple[str, threading.Thread]] = {}
-        """By host, the fault of its latest probation, and the thread."""
+        """By host, the fault of its latest check, and the thread."""
         self._stopped = threading.Event()
 
     def begin(self, host: str, fault: str) -> None:
         """The host has started its server on the data that this fault changed."""
-        thread = threading.Thread(target=self._decide, args=(host, fault), name=f"probation-{host}", daemon=True)
+        thread = threading.Thread(target=self._decide, args=(host, fault), name=f"rejoin-check-{host}", daemon=True)
         self._latest[host] = fault, thread
         thread.start()
 
     def with_outcome(self, host: str, request: Request) -> Request:
-        """Adds `serves` to a request that changes data.  If it is true, the host ends the open probation first."""
+        """Adds `serves` to a request that changes data.  If it is true, the host ends the open check first."""
         return request | {"serves": host not in self._monitor.absent()} if request["do"] == "data" else request
 
     def stop(self) -> None:
-        """Leave the open probations undecided, and wait for a repair that is under way."""
+        """Leave the open checks undecided, and wait for a repair that is under way."""
         self._stopped.set()
         for _, thread in list(self._latest.values()):
             if thread.is_alive():

@@ -9,13 +9,13 @@ The model.  A process can leave its parent, group, session, environment and user
           ...
         daemons
 
-A *family* is the first process, what it and the guardian have below them, and the sessions that these lead.  An
+A *tree* is the first process, what it and the guardian have below them, and the sessions that these lead.  An
 attached server has no guardian, so a daemon that had left both its parent and its session before we looked is not in
-its family.  The same holds where Python has no ctypes.
+its tree.  The same holds where Python has no ctypes.
 
 The rules:
 
-1.  A fault reaches `Family.members`: the whole family except our helpers.  The clean-up reaches the helpers, too.
+1.  A fault reaches `ProcessTree.members`: the whole tree except our helpers.  The clean-up reaches the helpers, too.
 2.  A *helper* has HELPER_MARK as its limit of file locks.  Linux ignores that limit, children inherit it, and everybody
     may read it.  What runs below a helper is spared with it, unless it is unmarked and in the first process's session,
     or in the server's container.
@@ -76,7 +76,7 @@ while True:
 """A program of its own, so that it holds none of the injector's files, and survives a `pkill -f` of the injector."""
 
 
-class Family:
+class ProcessTree:
     """The processes that descend from these.  It remembers them, in case they become orphans."""
 
     def __init__(self, first: linux.Identity | None, others: Identities = (), guardians: Identities = ()) -> None:
@@ -95,9 +95,9 @@ class Family:
         pids = [pid for pid, process in table.items() if process.identity in self.known]
         for pid in pids:
             pids += [child for child in dict.fromkeys(below.pop(pid, ())) if child not in pids]
-        family = {pid: table[pid] for pid in pids}
-        self.known = {process.identity for process in family.values() if process.lives}
-        lines = [_ancestry(process, family) for process in family.values() if process.lives]
+        tree = {pid: table[pid] for pid in pids}
+        self.known = {process.identity for process in tree.values() if process.lives}
+        lines = [_ancestry(process, tree) for process in tree.values() if process.lives]
         members = [line[0] for line in sorted(lines, key=len) if helpers or not self._is_spared(line)]
         return [process for process in members if process.identity not in self._guardians]
 
@@ -153,7 +153,7 @@ class Family:
         return left
 
 
-class GuardedFamily(Family):
+class GuardedProcessTree(ProcessTree):
     """Starts a server below a guardian.  `options` are those of `Popen`.  Raises OSError."""
 
     first: linux.Identity
@@ -217,11 +217,11 @@ def _guard(reports: int, argv: list[str], options: dict[str, Any]) -> NoReturn:
         os._exit(1)
 
 
-def _ancestry(process: linux.Process, family: dict[int, linux.Process]) -> list[linux.Process]:
-    """The process, its parent, and so on, within the family."""
+def _ancestry(process: linux.Process, tree: dict[int, linux.Process]) -> list[linux.Process]:
+    """The process, its parent, and so on, within the tree."""
     line = [process]
-    while line[-1].parent in family and len(line) < len(family):
-        line.append(family[line[-1].parent])
+    while line[-1].parent in tree and len(line) < len(tree):
+        line.append(tree[line[-1].parent])
     return line
 
 
