@@ -87,99 +87,13 @@ mutants: $(TOOLS) ## Mutation testing: the changes to MODULE that TESTS miss
 loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an hour with TESTERS=6)
 	@for _ in $$(seq $$((4 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & done; $(MAKE) test-all
 
-##@ Long checks, not in CI
+##@ On request
 
-journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that need hosts for minutes (1 hour)
-	$(PYTEST) tests/journeys
-	$(PYTEST) --ignore tests/journeys --ignore tests/findings -m long_journey
+# Set here, so that only the command line counts: some systems have NAME in the environment.
+NAME :=
 
-attach: $(TOOLS) host-packages test-packages ## Faults on clusters that somebody else runs: ZooKeeper, NATS, ovsdb (15 minutes)
-	$(PYTEST) -m attach
-
-test-catalog: $(TOOLS) host-packages test-packages ## Each system of the catalog, and settings that must fail (1 hour)
-	@tools/require /usr/lib/rabbitmq:rabbitmq-server cc:gcc go:golang-go musl-gcc:musl-tools node:nodejs
-	$(PYTEST) -m catalog
-
-test-compose: $(TOOLS) host-packages test-packages ## Compose files and images, from the first run to a pack (30 minutes)
-	$(PYTEST) -m compose
-
-test-members: $(TOOLS) host-packages test-packages ## Changes of membership on five systems, in several seeds (an hour)
-	$(PYTEST) -m members
-
-test-incidents: $(TOOLS) host-packages test-packages ## Imports of real runs' logs, and guessed schedules (30 minutes)
-	$(PYTEST) -m incidents
-
-outages: $(TOOLS) host-packages test-packages ## Imported gaps against the true outages of six systems (30 minutes)
-	$(BIN)/python -m tests.harness.importer.outages build/outages
-
-test-leases: $(TOOLS) host-packages test-packages ## Each store, and each example of an election through a lease (1 hour)
-	@tools/require etcdctl:etcd-client keepalived:keepalived
-	$(PYTEST) -m leases
-
-vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual machines (40 minutes without KVM)
-	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
-	$(PYTEST) -m vms
-
-wheel-test: $(TOOLS) host-packages ## The wheel on another Python, as an ordinary user: make wheel-test PYTHON=/path/to/python3
-	ONETHRONE_WHEEL_PYTHON=$(PYTHON) $(PYTEST) tests/test_package.py -k 'not editable'
-
-bench: $(TOOLS) host-packages test-packages ## The benchmarks; needs a quiet machine
-	@tools/require go:golang-go node:nodejs
-	$(PYTEST) -m benchmark -s tests/benchmarks tests/nemesis/injector/test_restarts.py
-
-gray: host-packages test-packages ## Which gray faults our server, etcd, ZooKeeper and NATS survive (1 hour)
-	$(BIN)/python -m tests.benchmarks.gray
-
-pace: host-packages test-packages ## Elections a minute, beside those of the command in OLD (20 minutes, on a quiet machine)
-	$(BIN)/python -m tests.benchmarks.pace $(if $(OLD),--old '$(OLD)')
-
-nights: host-packages test-packages ## Leaderships an hour and time to a bug in campaigns, beside OLD (100 minutes, quiet)
-	$(BIN)/python -m tests.benchmarks.nights $(if $(OLD),--old '$(OLD)')
-
-SEEDS ?= 1000000
-
-referee: $(TOOLS) ## Compare the checkers with the referee on SEEDS random histories (2 hours)
-	$(BIN)/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
-	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories members --processes $$(nproc) --keep build/referee
-	$(BIN)/python -m tests.checker --seeds $$(($(SEEDS) / 10)) --histories leases --processes $$(nproc) --keep build/referee
-
-FAILING ?= 20
-GUIDED ?= 20000
-
-seeds: $(TOOLS) ## FAILING seeds of ten planted bugs through the commands, and GUIDED runs of the correct server
-	$(BIN)/python -m tests.seeds --failing $(FAILING) --guided $(GUIDED) --processes $$(nproc) --keep build/seeds
-
-CASES ?= 400000
-
-fuzz: $(TOOLS) host-packages ## Feed CASES mutated inputs to all commands, without a network (1 hour)
-	unshare --map-root-user --net sh -c 'ip link set lo up && exec $(BIN)/python -m tests.fuzz.commands --seed $(SEED) --count $(CASES) --keep build/fuzz'
-
-night: RUNS ?= 200
-night: $(TOOLS) host-packages ## Campaigns of RUNS runs whose workers fail in every way (2 hours)
-	$(BIN)/python -m tests.night --runs $(RUNS) --results build/night
-
-stalls: RUNS ?= 3
-stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems on stalling hosts, RUNS times (8 minutes)
-	$(BIN)/python -m tests.stalls --runs $(RUNS)
-
-build/npm/node_modules:
-	@tools/require npm:npm
-	npm install --prefix build/npm --ignore-scripts --no-audit --no-fund etcd3@1.1.2 redis-semaphore@5.8.0 ioredis@5
-
-findings: $(TOOLS) host-packages test-packages build/npm/node_modules ## Reproduce each row of docs/findings.md three times, with its control (2 hours)
-	$(BIN)/python -m tests.findings
-
-shrunk: $(TOOLS) host-packages ## The test that shrink writes fails on pysyncobj 0.3.14, and passes on 0.3.17 (20 minutes)
-	$(PYTEST) tests/findings/test_shrunk_test.py
-
-lint-workflow: ## Check our workflow and the recipes for CI; needs actionlint and check-jsonschema
-	actionlint .github/workflows/*.yml examples/ci/github-actions.yml
-	check-jsonschema --builtin-schema vendor.gitlab-ci examples/ci/gitlab-ci.yml
-
-audit: ## Look up known vulnerabilities of the locked packages; needs the internet
-	$(PYTHON) -m venv build/audit
-	build/audit/bin/python -m pip install --quiet --disable-pip-version-check pip-audit
-	build/audit/bin/pip-audit --strict --require-hashes --disable-pip --requirement requirements.lock
+suite: $(if $(NAME),$(TOOLS) host-packages test-packages) ## A long suite: make suite NAME=vms [ARGS=...]; without NAME, list them
+	@PYTHON=$(PYTHON) tools/suite $(NAME) $(ARGS)
 
 ##@ Regenerate files
 

@@ -1,4 +1,4 @@
-"""Runs on hosts that stall for a moment again and again, as under a busy hypervisor.  `make stalls` runs it.
+"""Runs on hosts that stall for a moment again and again, as under a busy hypervisor.  `make suite NAME=stalls` runs it.
 
     python -m tests.stalls [--runs N] [--labs N] [--hosts n1,n2] [CASE ...]
 

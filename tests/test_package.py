@@ -5,7 +5,7 @@ user then runs it, so anything that we forget to pack or declare shows here.  Ev
 modules named like our four folders, which are also on PYTHONPATH and fail if they are imported.  The commands run
 in the same way with the editable install that runs these tests.
 
-`make wheel-test PYTHON=...` installs the wheel for another Python, with the newest dependencies from PyPI.
+`make suite NAME=wheel PYTHON=...` installs the wheel for another Python, with the newest dependencies from PyPI.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import tomllib
 
 import pytest
@@ -28,6 +29,13 @@ def test_the_makefile_gives_every_marker_a_tier() -> None:
     markers = {line.partition(":")[0] for line in PROJECT["tool"]["pytest"]["ini_options"]["markers"]}
     tiers = re.findall(r"^(?:EXTRA|ON_REQUEST) := (.*)", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
     assert {"lab", *" or ".join(tiers).split(" or ")} == markers
+
+
+def test_the_workflow_runs_every_suite_that_a_shared_machine_can() -> None:
+    listed = subprocess.check_output([ROOT / "tools/suite"], text=True, timeout=60)
+    (matrix,) = re.findall(r"name: \[([^]]*)\]", (ROOT / ".github/workflows/ci.yml").read_text(encoding="utf-8"))
+    by_hand = {"bench", "nights", "pace", "wheel", "workflows"}
+    assert {line.split()[0] for line in listed.splitlines()} == {*re.findall(r"\w+", matrix), *by_hand}
 
 
 def pinned_versions(lock: str) -> set[tuple[str, str]]:

@@ -1,16 +1,18 @@
-# NOT YET RUN ON GITHUB.  actionlint accepts this file (`make lint-workflow`), and its commands pass on Debian 12.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 1 * * 6"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -29,3 +31,25 @@ jobs:
           persist-credentials: false
       - name: Run both tiers of tests
         run: git config --global --add safe.directory "$PWD" && .ci/run
+
+  suite:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        # All of `make suite`, except for those that need a quiet machine or a tool of yours.
+        name: [attach, audit, catalog, compose, findings, fuzz, gray, incidents, journeys, leases, members, outages,
+               referee, seeds, shrunk, stalls, vms, workers]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: debian:12
+      options: --privileged --init
+    steps:
+      - name: Install what the README asks for
+        run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make python3-venv
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Run the suite
+        run: git config --global --add safe.directory "$PWD" && make suite NAME=${{ matrix.name }}

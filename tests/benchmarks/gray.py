@@ -1,6 +1,6 @@
 """Which gray faults a system survives: the table in docs/systems.md, "Gray faults".
 
-    make gray
+    make suite NAME=gray
     python -m tests.benchmarks.gray --system etcd/pre_vote=true
 
 Each cell is one run on `lab:3`, which holds one fault for a little over one and a half times the system's bound.  If no

@@ -1,6 +1,6 @@
 """How much a default campaign tests in an hour, and how soon it finds known bugs, beside an older version.
 
-    make nights OLD=/path/to/an/older/onethrone
+    make suite NAME=nights ARGS='--old /path/to/an/older/onethrone'
     python -m tests.benchmarks.nights --old 'COMMAND' --systems etcd --bugs '' --busy-loops 2
 
 The versions take turns.  The wall time is that of the whole command, its checks and its report included.  A run that

@@ -1,6 +1,6 @@
 """How much a minute on hosts tests: elections, kinds of fault and held faults, beside those of an older version.
 
-    make pace OLD=/path/to/an/older/onethrone
+    make suite NAME=pace ARGS='--old /path/to/an/older/onethrone'
     python -m tests.benchmarks.pace --old 'COMMAND' --systems etcd --seeds 1
 
 Both versions run the same systems and seeds in turn, so a change of the machine's load hits both.  All figures are read

@@ -25,7 +25,7 @@ from tests.fuzz.mutations import dumped, field_changed
 
 
 def tiers(first: int) -> pytest.MarkDecorator:
-    """`first` seeds for the first tier, as many more for the second, and 50 times for `make test-leases`."""
+    """`first` seeds for the first tier, as many more for the second, and 50 times for `make suite NAME=leases`."""
     more = pytest.param(range(first, 2 * first), marks=pytest.mark.slow, id="more")
     many = pytest.param(range(2 * first, 50 * first), marks=pytest.mark.leases, id="many")
     return pytest.mark.parametrize("seeds", [pytest.param(range(first), id="few"), more, many])

@@ -1,7 +1,7 @@
 """Failing runs whose schedules were drawn, and not written by hand, go through the commands that study a failure.
 
 Drawn schedules have what written ones lack: faults in parts, faults that overlap, faults that never end.
-`make seeds` does this for ten bugs and many more seeds.
+`make suite NAME=seeds` does this for ten bugs and many more seeds.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What holds for any seed, and not only for those that tests picked: `make seeds`.
+"""What holds for any seed, and not only for those that tests picked: `make suite NAME=seeds`.
 
 1.  Each failing seed of a planted bug ends with its verdict and its explanation, and some go through `report`,
     `replay` and `shrink`.  No command warns, or fails itself.

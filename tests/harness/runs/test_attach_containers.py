@@ -1,6 +1,6 @@
 """Faults on a ZooKeeper ensemble of somebody else's in containers of podman, which is then exactly as it was before.
 
-The hosts are those of `existing_containers.sh`, with rules of their owner's.  `make attach` runs this file.
+The hosts are those of `existing_containers.sh`, with rules of their owner's.  `make suite NAME=attach` runs this file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Five minutes on three virtual machines, as a user starts them.  Not in CI: `make vms`."""
+"""Five minutes on three virtual machines, as a user starts them.  Run by `make suite NAME=vms`."""
 
 from __future__ import annotations
 

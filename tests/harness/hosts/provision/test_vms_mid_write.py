@@ -1,4 +1,4 @@
-"""Thirty power cuts of a server that is writing.  Not in CI: `make vms`.
+"""Thirty power cuts of a server that is writing.  Run by `make suite NAME=vms`.
 
 A run pauses a server before it cuts the power, which lets a sync end.  Here nothing does.  The server is an ensemble
 of one, so no other can remind it of what it forgot.

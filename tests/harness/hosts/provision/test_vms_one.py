@@ -1,4 +1,4 @@
-"""What one virtual machine can suffer: its power and its clock.  Not in CI: `make vms`."""
+"""What one virtual machine can suffer: its power and its clock.  Run by `make suite NAME=vms`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Virtual machines that lose their power or stand still: a server that forgets is caught, and no other is accused.
 
-Not in CI: `make vms`.
+Run by `make suite NAME=vms`.
 """
 
 from __future__ import annotations
