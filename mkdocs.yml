@@ -40,10 +40,9 @@ markdown_extensions:
 
 nav:
   - Home: index.md
-  - Tutorials: [writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
+  - Tutorials: [compose.md, writing-a-system.md, lease-tutorial.md, incident-tutorial.md, tutorial.md]
   - How-to guides:
       - running.md
-      - compose.md
       - hosts.md
       - ci.md
       - campaigns.md

@@ -168,7 +168,8 @@ def onethrone() -> None:
     """Inject faults into a cluster, and check that its leader election is safe and recovers in time.
 
     \b
-      onethrone run --hosts lab:5 --time-limit 60   a minute of faults, locally
+      onethrone run --system compose.yaml           test your Compose file
+      onethrone run --system etcd --hosts lab:3     test a system by its name
       onethrone serve                               browse the results
       onethrone COMMAND --help                      the options of a command
     """

@@ -11,8 +11,8 @@ safety         the promises that reports prove by themselves
 client_values  durability: what clients wrote and read
 liveness       the promises with a time bound
 time_account   the account of time, for those
-lease_members        who is a member after each op
-case     a run with a lease: its leaderships, and the excuses of its candidates
+members        who is a member after each op
+lease_case     a run with a lease: its leaderships, and the excuses of its candidates
 lease_safety   what candidates must not do
 lease_takeover the time bound of a lease
 trial          the verdict

@@ -10,7 +10,7 @@ from onethrone.harness.report.doubts import EXPLANATIONS, LEASE_EXPLANATIONS
 
 def test_every_documented_reason_is_explained() -> None:
     text = (Path(__file__).parents[3] / "docs" / "judging.md").read_text(encoding="utf-8")
-    tables = re.findall(r"^\| code \| when \|\n((?:\|.*\n)+)", text, re.MULTILINE)
+    tables = re.findall(r"^\| (?:code|the run is unknown) \| [\w ]*when \|\n((?:\|.*\n)+)", text, re.MULTILINE)
     first_cells = [row.split("|")[1] for table in tables for row in table.splitlines()]
     codes = set(re.findall(r"`([\w-]+)`", " ".join(first_cells)))
     assert len(codes) > 15
