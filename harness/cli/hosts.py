@@ -49,7 +49,6 @@ def hosts() -> None:
 )
 @SSH
 @TRUST
-@click.option("--accept-new", is_flag=True, help="Accept and save unknown host keys instead of refusing them.")
 @JSON
 def check(
     hosts_option: str | None,
@@ -57,7 +56,6 @@ def check(
     plan_path: Path | None,
     ssh: SshTransport | None,
     trusted: bool,
-    accept_new: bool,
     as_json: bool,
 ) -> int:
     """Check each host, from SSH to what its kernel can do, and that all hosts reach each other.
@@ -92,7 +90,7 @@ def check(
     toml.refuse(plan_path or "", [problem for problem in checks.problems(plan) if problem.table == "hosts"])
     ports = plans.system_of(plan).profile().ports
     with registry.hosts_for(spec, _log) as up_hosts:
-        reports, reach = check_together(up_hosts, plan.hosts, ports, accept_new=accept_new)
+        reports, reach = check_together(up_hosts, plan.hosts, ports)
     if as_json:
         hosts = [asdict(report) | {"usable": report.usable} for report in reports]
         click.echo(json.dumps({"hosts": hosts, "between": asdict(reach)}, default=str))

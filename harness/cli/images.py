@@ -45,14 +45,11 @@ def list_(as_json: bool) -> None:
 
 
 @images.command()
-@click.argument("name", default="")
-@click.option("--all", "every", is_flag=True, help="Remove all of them.")
-def remove(name: str, every: bool) -> None:
+@click.argument("name")
+def remove(name: str) -> None:
     """Remove an image, by its name in `onethrone hosts images list`."""
-    if not name and not every:
-        raise UsageError("no image is named", remedy="Give a name, or --all.")
-    selected = [image for image in built() if every or image.path.name == name]
-    if not selected and not every:
+    selected = [image for image in built() if image.path.name == name]
+    if not selected:
         raise UsageError(f"there is no image {name!r}", remedy="`onethrone hosts images list` shows all.")
     for image in selected:
         image.remove()

@@ -31,7 +31,6 @@ from onethrone.harness.results.verdict_file import saved_promises
     help="Start stepping at a time of the run (12.5s) or a line of the journal (line:812).",
 )
 @click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
-@click.option("--full-state", is_flag=True, help="Print the full state at each step, not only what changed.")
 @click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
 @JSON
 def replay(
@@ -40,7 +39,6 @@ def replay(
     step: bool,
     since: str | None,
     until: str | None,
-    full_state: bool,
     bug: str | None,
     as_json: bool,
 ) -> int:
@@ -59,19 +57,18 @@ def replay(
     from onethrone.harness.replay.stepper import Position, step_through
 
     planted_bug = parse_bug(bug)
-    if step or since or until or full_state:
+    if step or since or until:
         if server is None:
-            raise UsageError("--step, --from, --until and --full-state need a server", remedy="Name one with --server.")
+            raise UsageError("--step, --from and --until need a server", remedy="Name one with --server.")
         if as_json:
-            raise UsageError("--json cannot be combined with --step, --from, --until or --full-state")
+            raise UsageError("--json cannot be combined with --step, --from or --until")
         on_terminal = step and sys.stdin.isatty() and sys.stdout.isatty()
         same = step_through(
             run,
             server,
             since=Position(since, "--from") if since else None,
             until=Position(until, "--until") if until else None,
-            verbose=step or full_state,
-            full_state=full_state,
+            verbose=step,
             bug=planted_bug,
             write=click.echo,
             ask=input if on_terminal else None,

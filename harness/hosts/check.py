@@ -73,7 +73,6 @@ def check_hosts(
     ssh_config: Path | None = None,
     ssh: SshTransport = "paramiko",
     *,
-    accept_new: bool = False,
     directory: str = STATE_DIRECTORY,
 ) -> list[HostReport]:
     """Check all hosts, ten at a time; the reports come in the order of the names.
@@ -83,7 +82,7 @@ def check_hosts(
     """
 
     def check_one(name: str) -> HostReport:
-        return check_host(name, ssh_config, ssh, accept_new=accept_new, directory=directory)
+        return check_host(name, ssh_config, ssh, directory=directory)
 
     return signals.thread_map(check_one, names, CONNECTING_AT_ONCE)
 
@@ -93,12 +92,11 @@ def check_host(
     ssh_config: Path | None = None,
     ssh: SshTransport = "paramiko",
     *,
-    accept_new: bool = False,
     directory: str = STATE_DIRECTORY,
 ) -> HostReport:
     """Check one host.  Problems with the host or its SSH config are in the report, and are not raised."""
     report = HostReport(name)
-    with Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) as remote:
+    with Remote(name, ssh_config, ssh=ssh) as remote:
         try:
             remote.connect()
             report.findings.append(HostFinding("fine", "SSH connects, and the host key is the known one"))

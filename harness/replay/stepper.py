@@ -65,7 +65,6 @@ def step_through(
     since: Position | None,
     until: Position | None,
     verbose: bool,
-    full_state: bool,
     bug: str | None,
     write: Callable[[str], None],
     ask: Ask | None,
@@ -78,7 +77,6 @@ def step_through(
         since: Where to start showing steps. Default: at the first input.
         until: Where to stop. Default: at the last input.
         verbose: Whether to show each step, or only the final state.
-        full_state: Whether each step shows the full state, or only the changes.
         bug: The planted bug to replay with ("" for none). Default: the run's.
         write: Receives each line of output.
         ask: Prompts the user after a step; None if there is no terminal.
@@ -108,7 +106,7 @@ def step_through(
                 origin_ns, before = step.entry.now, {}
             if verbose and (since is None or _has_reached(since, step, times)):
                 state = describe.state(step.server, origin_ns)
-                for line in _describe_step(step, times, before, state, full_state or not before):
+                for line in _describe_step(step, times, before, state, full_state=not before):
                     write(line)
                 before = state
                 if prompt is not None and not prompt.wait(step, state):

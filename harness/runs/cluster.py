@@ -166,23 +166,21 @@ def spec_with_services(plan: Plan) -> HostSpec:
     return spec
 
 
-def check_together(
-    hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort], *, accept_new: bool = False
-) -> tuple[list[HostReport], Reachability]:
+def check_together(hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort]) -> tuple[list[HostReport], Reachability]:
     """What `open_cluster` finds out about hosts, each for itself and between those that can be used."""
-    reports = check_hosts(hosts.names, hosts.ssh_config, plan.ssh, accept_new=accept_new, directory=plan.directory)
+    reports = check_hosts(hosts.names, hosts.ssh_config, plan.ssh, directory=plan.directory)
     usable = [report.host for report in reports if report.usable]
-    with connected(usable, hosts.ssh_config, plan.ssh, accept_new=accept_new) as (remotes, privilege):
+    with connected(usable, hosts.ssh_config, plan.ssh) as (remotes, privilege):
         return reports, _reach(remotes, hosts, plan, ports, privilege)
 
 
 @contextlib.contextmanager
 def connected(
-    names: Sequence[str], ssh_config: Path | None, ssh: SshTransport, *, accept_new: bool = False
+    names: Sequence[str], ssh_config: Path | None, ssh: SshTransport
 ) -> Iterator[tuple[dict[str, Remote], dict[str, str]]]:
     """A connection to each host, and what makes its user root."""
     with contextlib.ExitStack() as stack:
-        remotes = {name: Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) for name in names}
+        remotes = {name: Remote(name, ssh_config, ssh=ssh) for name in names}
         for remote in remotes.values():
             stack.enter_context(remote)
         signals.thread_map(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)

@@ -114,7 +114,7 @@ def _replay(box: Box) -> list[str]:
     arguments = box.options({"--bug": ["none", "half-quorum"], "--json": None}, 1)
     if box.rng.randrange(3) == 0:
         choices: dict[str, list[str] | None] = {
-            "--step": None, "--full-state": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
+            "--step": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
         }  # fmt: skip
         arguments += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(choices, 3)]
     return ["replay", *arguments, run_folder(box, *names)]
@@ -362,7 +362,7 @@ def _ssh_config(box: Box) -> list[str]:
         "-F",
         config,
         *arguments,
-        *box.options({"--json": None, "--ssh": ["paramiko"], "--accept-new": None}, 1),
+        *box.options({"--json": None, "--ssh": ["paramiko"]}, 1),
     ]
 
 

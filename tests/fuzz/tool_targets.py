@@ -283,7 +283,7 @@ GROUPS: dict[str, dict[str, Options]] = {
         "list": {"--json": None},
         "shell": {"--dir": []},
     },
-    "hosts images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {"--all": None}},
+    "hosts images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {}},
     "system": {
         "check": {
             "--server": ["2", "9"],

@@ -28,13 +28,12 @@ _KEEPALIVE_S = 5
 _JUMPS_MAX = 8
 
 
-def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_new: bool = False) -> SshConnection:
+def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnection:
     """Connect, check the host's key, and log in.  HostError, ConnectionLost or DeadlinePassed say what went wrong.
 
-    `accept_new` writes an unknown host key down in the first known_hosts file; a changed key is refused always.
     UsageError when OpenSSH does not accept the config.
     """
-    return _connect(_supported(resolve(name, ssh_config)), deadline, accept_new, depth=0)
+    return _connect(_supported(resolve(name, ssh_config)), deadline, depth=0)
 
 
 def _supported(endpoint: Endpoint) -> Endpoint:
@@ -44,7 +43,7 @@ def _supported(endpoint: Endpoint) -> Endpoint:
     return endpoint
 
 
-def _connect(endpoint: Endpoint, deadline: Deadline, accept_new: bool, depth: int) -> SshConnection:
+def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnection:
     proxy: subprocess.Popen[bytes] | None = None
     proxy_errors: IO[bytes] | None = None
     jump: SshConnection | None = None
@@ -56,7 +55,7 @@ def _connect(endpoint: Endpoint, deadline: Deadline, accept_new: bool, depth: in
             stage = f"starting its ProxyCommand ({endpoint.proxy_command})"
             sock, proxy, proxy_errors = _start_proxy(endpoint.proxy_command)
         elif endpoint.jump is not None:
-            jump = _connect_jump(endpoint, endpoint.jump, deadline, accept_new, depth)
+            jump = _connect_jump(endpoint, endpoint.jump, deadline, depth)
             stage = f"connecting to {endpoint.hostname} port {endpoint.port} from {jump.name}"
             target = (endpoint.hostname, endpoint.port)
             sock = jump.transport.open_channel(
@@ -72,7 +71,7 @@ def _connect(endpoint: Endpoint, deadline: Deadline, accept_new: bool, depth: in
             raise TimeoutError
         stage = "checking its host key"
         key = transport.get_remote_server_key()
-        check_host_key(endpoint, key, accept_new, loopback=jump is None and proxy is None and _is_loopback(sock))
+        check_host_key(endpoint, key, loopback=jump is None and proxy is None and _is_loopback(sock))
         stage = f"logging in as {endpoint.user}"
         log_in(endpoint, transport, deadline)
         transport.set_keepalive(_KEEPALIVE_S)
@@ -233,7 +232,7 @@ def _tail(errors: IO[bytes] | None, limit_bytes: int = 2000) -> str:
     return errors.read().decode(errors="replace").strip()
 
 
-def _connect_jump(endpoint: Endpoint, jump: Jump, deadline: Deadline, accept_new: bool, depth: int) -> SshConnection:
+def _connect_jump(endpoint: Endpoint, jump: Jump, deadline: Deadline, depth: int) -> SshConnection:
     if depth >= _JUMPS_MAX:
         raise HostError(endpoint.name, f"more than {_JUMPS_MAX} jumps", remedy="Its ProxyJump leads in a circle.")
-    return _connect(_supported(resolve(jump.host, endpoint.ssh_config, jump)), deadline, accept_new, depth + 1)
+    return _connect(_supported(resolve(jump.host, endpoint.ssh_config, jump)), deadline, depth + 1)

@@ -105,8 +105,8 @@ def prefer_known_types(transport: Transport, endpoint: Endpoint) -> None:
     options.key_types = tuple(known_types + [kind for kind in allowed if kind not in known_types])
 
 
-def check_host_key(endpoint: Endpoint, key: PKey, accept_new: bool, *, loopback: bool) -> None:
-    """HostError unless the key is a known one, or it may be saved: `accept_new`, and no other key is known.
+def check_host_key(endpoint: Endpoint, key: PKey, *, loopback: bool) -> None:
+    """HostError unless the key is a known one, or the config lets us save it and no other key is known.
 
     `loopback` says that the host was reached directly, at an address of this machine.
     """
@@ -139,7 +139,7 @@ def check_host_key(endpoint: Endpoint, key: PKey, accept_new: bool, *, loopback:
             f"a certificate vouches for its host key (@cert-authority in {file_names}), which only OpenSSH reads",
             remedy=OPENSSH_INSTEAD,
         )
-    if not accept_new and endpoint.host_key_policy == "yes":
+    if endpoint.host_key_policy == "yes":
         raise HostError(
             endpoint.name,
             f"the host key is not known: {presented}",

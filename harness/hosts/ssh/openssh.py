@@ -121,19 +121,16 @@ class MasterProcess:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_new: bool = False) -> SshConnection:
+def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnection:
     """Let `ssh` connect and log in.  HostError, ConnectionLost or DeadlinePassed quote its error.
 
-    `accept_new` overrides StrictHostKeyChecking: an unknown key is saved, a changed one refused.  UsageError when
-    OpenSSH does not accept the config.
+    UsageError when OpenSSH does not accept the config.
     """
     settings = read_settings(name, ssh_config)
     destination = f"{settings.get('hostname', [name])[0]} port {settings.get('port', ['22'])[0]}"
     options = {"ConnectTimeout": str(max(1, int(deadline.remaining_s()) + 1))}
     if "forkafterauthentication" in settings:  # OpenSSH 8.7 and later
         options["ForkAfterAuthentication"] = "no"
-    if accept_new:
-        options["StrictHostKeyChecking"] = "accept-new"
     master = _start(name, ssh_config, _OPTIONS | options)
     try:
         return SshConnection(name, _attach(master, name, destination, ssh_config, deadline), master=master)

@@ -111,13 +111,11 @@ class Remote:
         ssh_config: Path | str | None = None,
         *,
         ssh: SshTransport = "paramiko",
-        accept_new: bool = False,
         connect_deadline_s: float = 15.0,
     ) -> None:
         self.name = name
         self.ssh_config = None if ssh_config is None else Path(ssh_config)
         self.ssh = ssh
-        self.accept_new = accept_new
         self.connect_deadline_s = connect_deadline_s
         self.slowness = 1.0
         """How many times as long as a quick host it may take for everything."""
@@ -198,7 +196,7 @@ class Remote:
             self._lock.release()
 
     def _connect(self, deadline: Deadline) -> SshConnection:
-        return _CONNECT[self.ssh](self.name, self.ssh_config, deadline, accept_new=self.accept_new)
+        return _CONNECT[self.ssh](self.name, self.ssh_config, deadline)
 
     # --- commands -----------------------------------------------------------------------------------------------------
 

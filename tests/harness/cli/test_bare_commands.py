@@ -20,7 +20,6 @@ ASK_FOR = {
     **dict.fromkeys(("run", "heal", "hosts check"), "--hosts"),
     "campaign": "--system",
     "bisect": "--versions",
-    "hosts images remove": "--all",
 }
 """All others print their usage."""
 

@@ -408,8 +408,6 @@ def test_stepping_may_begin_later_and_shows_the_full_state_then(recorded: Path) 
     result = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step")
     assert "line 4," not in result.output
     assert result.output.count("database.log: ") == 2  # at its first input, and at the end
-    full = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step", "--full-state")
-    assert full.output.count("database.log: ") == 3
 
 
 def test_times_are_mapped_between_the_transitions_of_one_process() -> None:

@@ -25,23 +25,25 @@ def test_an_unknown_host_key_is_refused(sshd: Sshd, ssh: SshTransport) -> None:
     assert sshd.known_hosts.read_text() == ""
 
 
-@pytest.mark.parametrize("accept_new", [False, True])
+@pytest.mark.parametrize("policy", ["accept-new", "no"])
 def test_a_changed_host_key_is_refused_also_where_a_new_one_is_accepted(
-    sshd: Sshd, tmp_path: Path, accept_new: bool, ssh: SshTransport
+    sshd: Sshd, tmp_path: Path, policy: str, ssh: SshTransport
 ) -> None:
     other = make_key(tmp_path / "other")
     sshd.known_hosts.write_text(f"[{sshd.address}]:{sshd.port} {other}\n")
-    sshd.write_config(StrictHostKeyChecking="no" if accept_new else "accept-new")
+    sshd.write_config(StrictHostKeyChecking=policy)
     with pytest.raises(HostError, match=r"not the known one|Host key verification failed"):
-        Remote("here", sshd.config, ssh=ssh, accept_new=accept_new).connect()
+        Remote("here", sshd.config, ssh=ssh).connect()
 
 
 def test_a_new_host_key_is_written_down_when_that_is_wanted(sshd: Sshd, ssh: SshTransport) -> None:
     known_hosts = sshd.known_hosts.read_text()
     sshd.known_hosts.write_text("")
-    with Remote("here", sshd.config, ssh=ssh, accept_new=True) as remote:
+    sshd.write_config(StrictHostKeyChecking="accept-new")
+    with Remote("here", sshd.config, ssh=ssh) as remote:
         remote.connect()
     assert sshd.known_hosts.read_text().split()[:3] == known_hosts.split()[:3]
+    sshd.write_config(StrictHostKeyChecking="yes")
     with Remote("here", sshd.config, ssh=ssh) as remote:
         remote.connect()
 
