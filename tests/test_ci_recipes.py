@@ -1,4 +1,7 @@
-"""The recipes of docs/ci.md are the files of examples/ci, and their options exist.  `make suite NAME=workflows` lints them."""
+"""The recipes of docs/ci.md are the files of examples/ci, and their options exist.
+
+`make suite NAME=workflows` lints them.
+"""
 
 from __future__ import annotations
 

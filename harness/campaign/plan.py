@@ -136,8 +136,6 @@ class SimulatorSection(msgspec.Struct, frozen=True):
 class Target(msgspec.Struct, frozen=True):
     """`[[targets]]`: a system under test, and the ensembles that it forms."""
 
-    RENAMED: ClassVar = {"mixes": "fault_sets"}
-
     name: str = "plain"
     """In a file that names its system, the default is the system's name."""
     share: Annotated[int, Meta(ge=1, le=SHARE_MAX)] = 1
@@ -264,13 +262,6 @@ class Notify(msgspec.Struct, frozen=True):
 class CampaignPlan(msgspec.Struct, frozen=True):
     """The plan of a campaign."""
 
-    RENAMED: ClassVar = {
-        "settings": "targets",
-        "mixes": "fault_sets",
-        "fail_on_complaints": "fail_on_reported_errors",
-        "lease_s": "heal_after_s",
-    }
-
     name: str = "campaign"
     seed: Seed = 0
     """The first seed; each run takes the next."""
@@ -347,9 +338,7 @@ def read(path: Path) -> CampaignPlan:
     Its systems are not checked.  A plan that is to be run comes from `load`.
     """
     unreadable: list[Problem] = []
-    plan = toml_document.decode(
-        toml_document.read(path, CampaignPlan, saved=True), CampaignPlan, unreadable, as_data=True
-    )
+    plan = toml_document.decode(toml_document.read(path, CampaignPlan), CampaignPlan, unreadable, as_data=True)
     toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
     return plan
 
@@ -368,7 +357,7 @@ def load(
     other arguments.  Raises UsageError with everything that is wrong, one problem a line.
     """
     remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
-    parsed = toml_document.read(path, CampaignPlan, remedy, saved=resumed is not None)
+    parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     for key, value in (changes or {}).items():
         old = document.get(key)

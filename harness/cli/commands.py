@@ -61,24 +61,12 @@ _SECTIONS = {
 """The commands, as --help lists them.  Each is defined in the module of its name in this package."""
 _SUMMARIES = {name: summary for section in _SECTIONS.values() for name, summary in section.items()}
 
-_MOVED = {
-    "lab": "Use `onethrone hosts up --hosts lab:5`, `hosts down`, `hosts list` or `hosts shell`.",
-    "images": "Use `onethrone hosts images`.",
-    "export": "Use `onethrone report RUN --to FORMAT`.",
-    "unpack": "Give the packed file to any command that takes a run, such as `onethrone check`.",
-}
-"""The commands of 0.2 that are gone, and what replaces each."""
-_RENAMED_FLAGS = {"--lease": "--heal-after"}
-"""The flags of 0.2 that have a new name."""
-
 
 class _Commands(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_SUMMARIES)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name in _MOVED and not ctx.resilient_parsing:
-            raise UsageError(f"the command {cmd_name} is gone since 0.3", remedy=_MOVED[cmd_name])
         if cmd_name not in _SUMMARIES:
             return None
         module = importlib.import_module(f"{__package__}.{cmd_name}")
@@ -100,11 +88,6 @@ class _Commands(click.Group):
         try:
             with display.as_current():
                 return super().invoke(ctx)
-        except click.NoSuchOption as error:
-            flags = [flag for param in (error.ctx or ctx).command.params for flag in param.opts]
-            if (new := _RENAMED_FLAGS.get(error.option_name)) not in flags:
-                raise
-            raise UsageError(f"{error.option_name} is called {new} since 0.3") from None
         except BrokenPipeError as error:
             # click takes any broken pipe for a reader that went away, and says nothing.  `OutputLost` is such a reader.
             raise HarnessError(f"a pipe to a process of ours broke, so it died or could not start: {error}") from error

@@ -160,7 +160,7 @@ def _known_promise(name: str, run: Path) -> str:
     planned = read(folder / "plan.toml").promises if (folder / "plan.toml").is_file() else None
     known = [*catalog.promises(), *custom_promises(run), *map(custom.name_of, planned or ())]
     name = synonyms.resolve(name, known)
-    if name in known or name in catalog.RENAMED:
+    if name in known:
         return name
     verdict = verdict_file.read(folder / "results.json")
     if meant := [promise for promise in known if verdict and in_own_words(promise, verdict.words) == name]:

@@ -5,9 +5,7 @@ The rules:
 1.  All mistakes are reported at once, one per line, each with its file, line, table and key.  A key that cannot be
     decoded keeps its default, so that the rest can be checked too.
 2.  A key that ends in `_s` takes seconds, or a duration such as "10m" (`harness.common.durations`).
-3.  A Struct lists the former names of its keys in a class variable, `RENAMED = {"old": "new"}`.  `upgrade` replaces
-    them, so that a file of an earlier version still works.  It also accepts "term" for "epoch" (`checker.synonyms`).
-    Giving both names of a key is an error.
+3.  `with_canonical_keys` accepts "term" for "epoch" (`checker.synonyms`).  Giving both names of a key is an error.
 
 Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsPlan()`, and `problems` holds
 "[hosts] names: needs a list of strings, not the string 'n1'".
@@ -149,14 +147,9 @@ def string_keys(kind: type[msgspec.Struct]) -> list[str]:
     return [key for key, hint in hints_of(kind).items() if hint is str]
 
 
-def renamed_keys(kind: type[msgspec.Struct]) -> Mapping[str, str]:
-    """The new name of each key that the table once had."""
-    return getattr(kind, "RENAMED", {})
-
-
 def decode(document: Document, kind: type[Table], problems: list[Problem], at: str = "") -> Table:
     """Decode the table named `at` as a `kind`, with the tables in it.  Each bad key adds to `problems`."""
-    return kind(**decode_fields(document, hints_of(kind), problems, at, renamed_keys(kind)))
+    return kind(**decode_fields(document, hints_of(kind), problems, at))
 
 
 def decode_fields(
@@ -164,7 +157,6 @@ def decode_fields(
     hints: Mapping[str, Any],
     problems: list[Problem],
     at: str,
-    renamed: Mapping[str, str],
     decode_table: TableDecoder = decode,
 ) -> dict[str, Any]:
     """The values of those keys that have the type in `hints`.  `decode_table` decodes nested tables."""
@@ -172,7 +164,7 @@ def decode_fields(
     for key, value in document.items():
         hint, name = hints.get(key), f"{at}.{key}" if at else key
         if key not in hints:
-            problems.append(Problem(at, key, _unknown_key(key, hints, renamed)))
+            problems.append(Problem(at, key, _unknown_key(key, hints)))
         elif _is_table(without_none(hint)) and isinstance(value, dict):
             fields[key] = decode_table(value, without_none(hint), problems, name)
         elif (element := _array_element(hint, value)) is not None:
@@ -185,30 +177,21 @@ def decode_fields(
     return fields
 
 
-def upgrade(document: Document, kind: type[msgspec.Struct], renamed: dict[str, str]) -> Document:
-    """The document with the current names of its keys.  Adds each of its old keys to `renamed`, with the new one."""
-    hints, upgraded = hints_of(kind), {}
-    for old_key, value in document.items():
-        key = renamed_keys(kind).get(old_key) or synonyms.resolve(old_key, hints)
+def with_canonical_keys(document: Document, kind: type[msgspec.Struct]) -> Document:
+    """The document with the key of `kind` in place of each synonym."""
+    hints, canonical = hints_of(kind), {}
+    for given, value in document.items():
+        key = synonyms.resolve(given, hints)
         if key in document or key not in hints:
-            key = old_key
-        elif old_key in renamed_keys(kind):
-            renamed[old_key] = key
+            key = given
         hint = without_none(hints.get(key))
         if _is_table(hint) and isinstance(value, dict):
-            upgraded[key] = upgrade(value, hint, renamed)
+            canonical[key] = with_canonical_keys(value, hint)
         elif (element := _array_element(hint, value)) is not None:
-            upgraded[key] = [upgrade(item, element, renamed) for item in value]  # type: ignore[assignment]
+            canonical[key] = [with_canonical_keys(item, element) for item in value]  # type: ignore[assignment]
         else:
-            upgraded[key] = value
-    return upgraded
-
-
-def warn_of_old_keys(path: Path, renamed: Mapping[str, str]) -> None:
-    """Name the new keys in one line on standard error, once, however often the file is read."""
-    if renamed:
-        changes = ", ".join(f"{old} is now {new}" for old, new in renamed.items())
-        _warn_once(f"{path}: these keys still work, but were renamed: {changes}")
+            canonical[key] = value
+    return canonical
 
 
 @lru_cache(maxsize=256)
@@ -304,9 +287,7 @@ _SINGULAR = {int: "a whole number", float: "a number", str: "a string", bool: "t
 _PLURAL = {int: "whole numbers", float: "numbers", str: "strings", bool: "values true or false"}
 
 
-def _unknown_key(key: str, hints: Mapping[str, Any], renamed: Mapping[str, str]) -> str:
-    if key in renamed:
-        return f"this key is now called {renamed[key]}"
+def _unknown_key(key: str, hints: Mapping[str, Any]) -> str:
     if (synonym := synonyms.resolve(key, hints)) != key:
         return f"this is the same key as {synonym}; give only one of them"
     tables = [name for name, hint in hints.items() if _is_table(hint) and key in hint.__struct_fields__]

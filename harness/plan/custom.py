@@ -172,7 +172,7 @@ def promises_of_run(
 def _sealed_promises(folder: Path) -> list[Any]:
     file = folder / "plan.toml"
     try:
-        document = trust.admit(file, toml_document.read(file, Plan, saved=True), of_run=True, quiet=True)
+        document = trust.admit(file, toml_document.read(file, Plan), of_run=True, quiet=True)
     except UsageError:
         return []
     return promises if isinstance(promises := document.get("promises"), list) else []

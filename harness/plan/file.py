@@ -28,7 +28,7 @@ def read(path: Path) -> Plan:
     The result is only for display.  To run a plan, use `load`.
     """
     problems: list[Problem] = []
-    plan = toml_document.decode(toml_document.read(path, Plan, saved=True), Plan, problems, as_data=True)
+    plan = toml_document.decode(toml_document.read(path, Plan), Plan, problems, as_data=True)
     toml.refuse(path, problems)
     return _with_paths(plan, path)
 
@@ -47,7 +47,7 @@ def load(
     still change it.
     """
     problems: list[Problem] = []
-    parsed = toml_document.read(path, Plan, saved=of_run or resumed is not None)
+    parsed = toml_document.read(path, Plan)
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
     plan = toml_document.decode(admitted, Plan, problems)
     if problems:

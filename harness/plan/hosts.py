@@ -21,7 +21,7 @@ import ipaddress
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, ClassVar
+from typing import Annotated
 
 import msgspec
 
@@ -39,8 +39,6 @@ SIMULATED_MAX = 99
 
 class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the servers run."""
-
-    RENAMED: ClassVar = {"outside": "power_command", "lab": 'make, as in make = "lab:5"'}
 
     make: str = ""
     """Which hosts to make, as `--hosts` takes it: "lab:5"; empty means that `names` are hosts that exist."""

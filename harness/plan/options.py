@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from os import PathLike
-from typing import Annotated, Any, ClassVar, Literal, NamedTuple, TypedDict, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Meta
@@ -78,8 +78,6 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What goes wrong."""
-
-    RENAMED: ClassVar = {"lease_s": "heal_after_s"}
 
     kinds: tuple[str, ...] = ()
     """The kinds of fault to draw from; empty is every usual kind that the hosts can do."""

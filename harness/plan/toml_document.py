@@ -16,7 +16,7 @@ import msgspec
 import tomli_w
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import provenance, toml
+from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem, Table
 from onethrone.harness.systems import notation, registry
 
@@ -24,29 +24,30 @@ SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
 TARGETS = "targets"
 """The array of tables in a campaign's plan, each of which names a system."""
 
-_ENSEMBLE_KEYS = ("observers", "groups", "weights", "bug")
+_OLD_KEYS = ("lab", "outside", "lease_s", "mixes", "fail_on_complaints")
+"""The keys by which we recognize a plan of a version before 0.4."""
 
 
-def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: bool = False) -> Document:
-    """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError.
-
-    The keys of earlier versions are upgraded.  That earns a warning, unless we `saved` the plan or it lies in a run's
-    folder.
-    """
+def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
+    """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError."""
     document = toml.read(path, remedy)
-    if "start" in document and not document.keys().isdisjoint(("patterns", "says")):
+    if "start" in document and "patterns" in document:
         raise UsageError(
             f"{path}: this is a system file, not a plan", remedy=Message("Give it as ", Option("system"), f" {path}")
         )
-    simulated = os.path.exists(path.parent / "simulated.json")
-    renamed = {} if TARGETS in kind.__struct_fields__ else _upgrade_lab(document, simulated=simulated)
-    document = toml.upgrade(document, kind, renamed)
-    if saved or provenance.in_run(path):
-        for table in system_tables(document):
-            _upgrade_settings(table)
-    else:
-        toml.warn_of_old_keys(path, renamed)
-    return with_absolute_paths(document, path.parent)
+    _refuse_old_plan(document, path)
+    return with_absolute_paths(toml.with_canonical_keys(document, kind), path.parent)
+
+
+def _refuse_old_plan(document: Document, path: Path) -> None:
+    tables = [document, document.get("hosts"), document.get("nemesis")]
+    if keys := [key for table in tables if isinstance(table, dict) for key in table if key in _OLD_KEYS]:
+        raise UsageError(
+            f"this plan has keys of a version before 0.4: {', '.join(keys)}",
+            where=str(path),
+            remedy="Write it anew (docs/plans.md). To repeat an old run, copy its schedule.json to another folder, "
+            "and run that file. `onethrone check` still reads its history.",
+        )
 
 
 def system_tables(document: Document) -> list[Document]:
@@ -96,25 +97,6 @@ def _absolute(text: str, folder: Path) -> str:
     return notation.with_files(text, lambda name: registry.absolute(name, folder))
 
 
-def _upgrade_lab(document: Document, *, simulated: bool) -> dict[str, str]:
-    """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run.  Returns the renaming."""
-    hosts = document.get("hosts")
-    if isinstance(hosts, dict) and (count := hosts.pop("lab", 0)):
-        hosts |= {"simulated": count} if simulated else {"make": hosts.get("make") or f"lab:{count}"}
-        shown = count if type(count) is int and count < 10**6 else "N"  # anything else is refused later
-        return {f"lab = {shown}": f'make = "lab:{shown}"'}
-    return {}
-
-
-def _upgrade_settings(table: Document) -> None:
-    """Version 0.1 saved the system's settings in `[ensemble]`."""
-    ensemble, name = table.get(ENSEMBLE), table.get(SYSTEM, registry.DEFAULT)
-    if isinstance(ensemble, dict) and isinstance(name, str):
-        settings = {key: ensemble.pop(key) for key in list(ensemble) if key not in _ENSEMBLE_KEYS}
-        if settings:
-            table[SYSTEM] = {name: settings}
-
-
 def decode(
     document: Document, kind: type[Table], problems: list[Problem], at: str = "", *, as_data: bool = False
 ) -> Table:
@@ -126,7 +108,7 @@ def decode(
     names_system = SETTINGS in kind.__struct_fields__
     others = {key: value for key, value in document.items() if key != SYSTEM or not names_system}
     misplaced: list[Problem] = []
-    fields = toml.decode_fields(others, hints, misplaced, at, toml.renamed_keys(kind), partial(decode, as_data=as_data))
+    fields = toml.decode_fields(others, hints, misplaced, at, partial(decode, as_data=as_data))
     if names_system:
         fields |= _system_fields(document, fields, hints, problems, at, as_data)
         misplaced = [_point_to_settings(problem, fields, at) for problem in misplaced]
@@ -185,7 +167,7 @@ def _point_to_settings(problem: Problem, fields: Mapping[str, Any], at: str) -> 
         return problem
     if problem.key not in registry.load(name).Settings.__struct_fields__:
         return problem
-    return problem._replace(message=f"this key now belongs in [{_dotted(at.partition(' ')[0], SYSTEM, name)}]")
+    return problem._replace(message=f"this key belongs in [{_dotted(at.partition(' ')[0], SYSTEM, name)}]")
 
 
 def _dotted(*names: str) -> str:

@@ -184,7 +184,7 @@ def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
     """Raise Untrusted with the unsafe values of all plans in a folder, since one --trust admits them all."""
     unsafe: list[UnsafeValue] = []
     for path in () if trust.granted else paths:
-        document = read(path, Plan, saved=True)
+        document = read(path, Plan)
         unsafe += [] if _is_sealed(path, document, []) else unsafe_values(document)
     if unsafe:
         raise Untrusted(path, list(dict.fromkeys([*unsafe, *_links_out(resumed)])))

@@ -141,7 +141,7 @@ def _build(
         reader.read(_with_hosts(record, services) if services else record)
     field_of = {field.encode_name: field for field in msgspec.structs.fields(Schedule)}
     hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
-    head = toml.decode_fields(document, hints, reader.problems, "", {})
+    head = toml.decode_fields(document, hints, reader.problems, "")
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
     defaults: Document = {"seed": seed, "servers": max(servers or _least_servers(in_order), schedules.SERVERS_MIN)}
     head = defaults | _default_phases(in_order, head) | head
@@ -275,7 +275,7 @@ def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     if isinstance(items := document.get("targets"), list) and all(isinstance(item, str) for item in items):
         document["targets"] = ", ".join(items)
     unreadable: list[Problem] = []
-    fields = toml.decode_fields(document, hints, unreadable, table, {})
+    fields = toml.decode_fields(document, hints, unreadable, table)
     problems += (problem._replace(key=long_keys.get(problem.key, problem.key)) for problem in unreadable)
     beside = {name: fields.pop(name) for name in names if name in fields and name not in toml.hints_of(Fault)}
     params = {name: _in_its_unit(name, value) for name, value in (fields.get("params", {}) | beside).items()}

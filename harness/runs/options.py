@@ -167,7 +167,7 @@ def untrusted(options: Options) -> trust.Untrusted | None:
     try:
         if file := source.plan_file:
             of_run = source.plan is None
-            parsed = toml_document.read(file, plans.Plan, saved=of_run)
+            parsed = toml_document.read(file, plans.Plan)
             trust.admit(file, parsed, source.trust._replace(granted=False), of_run=of_run, quiet=True)
     except trust.Untrusted as error:
         return error

@@ -16,16 +16,14 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import current_names
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings, with_current_keys
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.schedule import parse as parse_schedule
-from onethrone.node import bugs
 
 
 class SavedCase(msgspec.Struct, frozen=True):
@@ -69,26 +67,19 @@ def _non_defaults(struct: SimulatorSettings | SimulationParameters) -> dict[str,
 
 
 def parse(text: str | bytes, where: str = "case") -> SavedCase:
-    """Parse a case, in the format of this or an earlier version. Raises UsageError, which names `where`."""
+    """Parse a case. Raises UsageError, which names `where`."""
     try:
         document = json.loads(text)
         if not isinstance(document, dict):
             raise UsageError(f"{where}: this is not a JSON object")
         schedule = parse_schedule(json.dumps(document.get("schedule")), f"{where}: schedule")
-        fields = {"bug": "", **with_current_keys(document), "schedule": _NO_FAULTS}
+        fields = {"bug": "", **document, "schedule": _NO_FAULTS}
         case = msgspec.convert(fields, SavedCase, str_keys=True)
-        return msgspec.structs.replace(case, schedule=schedule, promise=_current_promise(case))
+        return msgspec.structs.replace(case, schedule=schedule)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     except JSON_ERRORS as error:
         raise UsageError(f"{where}: {describe_json_error(error)}") from None
-
-
-def _current_promise(case: SavedCase) -> str:
-    """The promise's current name. Where a promise of version 0.1 has been split, the part that the bug breaks."""
-    names = current_names([case.promise])
-    of_bug = bugs.info(case.bug).promise if case.bug in bugs.names() else ""
-    return of_bug if of_bug in names else names[0]
 
 
 _NO_FAULTS = msgspec.to_builtins(Schedule.storm_only(servers=1))

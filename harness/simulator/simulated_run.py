@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -105,7 +104,7 @@ class RunInputs(msgspec.Struct, frozen=True):
         """Read the inputs of a run folder; None if the run was not simulated. Raises UsageError for a bad file."""
         file = folder / INPUTS
         try:
-            inputs = msgspec.convert(with_current_keys(msgspec.json.decode(files.read(file))), RunInputs, str_keys=True)
+            inputs = msgspec.convert(msgspec.json.decode(files.read(file)), RunInputs, str_keys=True)
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -127,13 +126,6 @@ class RunInputs(msgspec.Struct, frozen=True):
                 remedy="Restore the run's file.",
             )
         return inputs
-
-
-def with_current_keys(document: Any) -> Any:
-    """Rename the key `knobs`, under which versions 0.1 and 0.2 saved the simulation parameters."""
-    if isinstance(document, dict) and "knobs" in document:
-        document.setdefault("parameters", document.pop("knobs"))
-    return document
 
 
 _BOUNDS = {

@@ -1,6 +1,6 @@
 """The checkers against the referee, on random histories: each promise, valid or invalid or unknown.
 
-The 3,000 histories take about 25 s of one core; `make suite NAME=referee` runs a million.  A disagreement fails with the
+The 3,000 histories take about 25 s of one core; the suite `referee` runs a million.  A disagreement fails with the
 seed and the minimal history, printed as lines.
 """
 

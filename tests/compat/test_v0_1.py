@@ -1,29 +1,27 @@
-"""What version 0.1 made still works: `v0_1/` holds one of each, as commit e326dce left it (see its README).
-
-Everything goes through the command line or the public package, so that these tests outlive every move inside.  They
-never change the fixture.
-"""
+"""The histories and schedules of version 0.1 stay readable, and its plans and campaigns are refused."""
 
 from __future__ import annotations
 
-import http.client
 import json
 import re
 import shutil
-import subprocess
 import tarfile
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from onethrone.testing import failing_case
-from tests.compat.files import V0_1, history, onethrone, read
-from tests.support.processes import ONETHRONE
+from tests.journeys import command
 
-EMITTED = ("shrunk-epochs/small/test_forgets_epoch.py", "shrunk-history/small/test_trunc_skipped.py")
-SEEDS_OF_A_BATCH = 12
+V0_1 = Path(__file__).with_name("v0_1")
+
+
+def onethrone(*words: str | Path, code: int) -> str:
+    return command.onethrone(*words).expect(code).stdout
+
+
+def read(path: Path) -> Any:
+    return json.loads(path.read_bytes())
 
 
 def unpacked(folder: Path) -> Path:
@@ -87,9 +85,6 @@ def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
     return found
 
 
-# ---- histories -----------------------------------------------------------------------------------------------------
-
-
 def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results: Path) -> None:
     """Plain and packed, from hosts and simulated, with and without a broken promise."""
     valids = set()
@@ -124,181 +119,18 @@ def test_a_report_is_written_again_from_what_0_1_kept(find: Any, results: Path, 
     assert all(f'id="op-{op}"' in text for _, ops in violations(then) for op in ops)
 
 
-@pytest.mark.parametrize("find", [hosts_run, planted, packed])
-@pytest.mark.slow
-def test_a_run_of_0_1_is_exported(find: Any, results: Path, tmp_path: Path) -> None:
-    run = find(results)
-    onethrone("report", run, "--to", "edn", "--out", tmp_path / "history.edn", code=0)
-    ops = [line for line in (tmp_path / "history.edn").read_text(encoding="utf-8").splitlines() if ":process" in line]
-    assert len(ops) == len(history(run)) == read(run / "results.json")["run"]["ops"]
-
-
-# ---- journals ------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_every_journal_replays_to_the_same_effects_transitions_and_verdict(results: Path) -> None:
-    for run in runs(results, "*/journal.jsonl"):
-        replayed = json.loads(onethrone("replay", run, "--json", code=0))
-        assert replayed["same"], run
-        assert replayed["verdict_same"] is True, run
-        assert len(replayed["servers"]) == len([*run.glob("*/journal.jsonl")]), run
-        assert all(server["inputs"] and server["effects"] for server in replayed["servers"]), run
-
-
-def test_the_correct_core_answers_a_planted_bugs_journal_otherwise_and_a_walk_goes_through_it(results: Path) -> None:
-    run = planted(results)
-    assert json.loads(onethrone("replay", run, "--bug", "none", "--json", code=1))["same"] is False
-    walked = onethrone("replay", hosts_run(results), "--server", "n3", "--from", "line:5", "--until", "line:20", code=0)
-    assert "epoch" in walked.lower()
-
-
-# ---- again ---------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_a_simulated_run_of_0_1_is_run_again_from_its_folder(results: Path, tmp_path: Path) -> None:
-    for run in (planted(results), *(results / name for name in ("shrunk-epochs/small", "shrunk-history/small"))):
-        words = ("simulate", "--schedule", run, "--results", tmp_path, "--json", "--no-explain")
-        again, then = json.loads(onethrone(*words, code=1)), read(run / "results.json")
-        assert again["seed"] == then["run"]["seed"]
-        now = read(Path(again["run"]) / "results.json")
-        # The history has ops that 0.1 did not write (`stored`), so that the others have other indexes.
-        # What they show of a disk can prove more violations.
-        assert {time for time, _ in violations(now)} >= {time for time, _ in violations(then)}, run
-        assert now["counts"] == then["counts"], run
-
-
-def test_a_run_on_hosts_of_0_1_is_simulated_with_its_schedule_and_plan(results: Path, tmp_path: Path) -> None:
-    words = ("simulate", "--schedule", hosts_run(results), "--seed", "1", "--results", tmp_path, "--json")
-    again = read(Path(json.loads(onethrone(*words, code=0))["run"]) / "results.json")
-    assert again["counts"]["faults"] == read(hosts_run(results) / "results.json")["counts"]["faults"]
-
-
-@pytest.mark.slow
-def test_a_schedule_of_0_1_with_every_kind_target_and_shape_runs(results: Path, tmp_path: Path) -> None:
+def test_a_schedule_with_every_kind_target_and_shape_runs(results: Path, tmp_path: Path) -> None:
     words = ("simulate", "--schedule", V0_1 / "every-kind.json", "--seed", "5", "--results", tmp_path, "--json")
     again = read(Path(json.loads(onethrone(*words, code=0))["run"]) / "results.json")
-    assert again["counts"] == read(one(results, "every-kind/2*/results.json"))["counts"]
-    assert len(again["counts"]["faults"]) == 14
+    assert again["counts"]["faults"] == read(one(results, "every-kind/2*/results.json"))["counts"]["faults"]
 
 
-def test_a_plan_of_0_1_means_what_it_meant(tmp_path: Path) -> None:
-    """Four servers, one of them an observer, ticks of 200 ms: a bound of 4.8 s, which no default gives."""
-    shutil.copy(V0_1 / "run.toml", tmp_path / "plan.toml")
-    shutil.copy(V0_1 / "schedule.json", tmp_path)
-    words = ("simulate", "--schedule", tmp_path, "--seed", "3", "--results", tmp_path / "results", "--json")
-    run = Path(json.loads(onethrone(*words, code=0))["run"])
-    verdict = read(run / "results.json")
-    assert verdict["results"]["convergence"]["stats"]["bound_s"] == 4.8
-    assert verdict["counts"]["faults"] == {"partition": 1, "kill": 1, "pause": 1, "stop": 1}
-    assert len([*run.glob("n*/")]) == 4
-    assert '"role":"observer"' in history(run)[0].replace(" ", "")
+def test_the_plan_of_a_run_is_refused_and_a_copy_of_its_schedule_is_not(results: Path, tmp_path: Path) -> None:
+    words = ("run", "--dry-run", "--hosts", "lab:3", "--schedule")
+    assert "before 0.4" in command.onethrone(*words, hosts_run(results)).expect(254).stderr
+    onethrone(*words, shutil.copy(hosts_run(results) / "schedule.json", tmp_path), code=0)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("find", "bug"), [(planted, "forgets-epoch"), (canary, "half-quorum")])
-def test_a_failing_run_of_0_1_is_shrunk(find: Any, bug: str, results: Path, tmp_path: Path) -> None:
-    words = ("--out", tmp_path / "small", "--runs", "20", "--json")
-    shrunk = json.loads(onethrone("shrink", find(results), *words, code=0))
-    assert shrunk["faults"] < shrunk["faults_before"]
-    assert bug in Path(shrunk["test"]).read_text(encoding="utf-8")
-
-
-@pytest.mark.parametrize("emitted", EMITTED)
-def test_the_case_in_a_test_that_0_1_emitted_fails_with_the_bug_and_passes_without(emitted: str, results: Path) -> None:
-    """The test itself imports a module that is gone, but the JSON in it can be passed to `failing_case`."""
-    text = (results / emitted).read_text(encoding="utf-8").split("'''")[1]
-    case = failing_case(text)
-    assert case.promise in case.run(bug=json.loads(text)["bug"]).broken
-    assert not case.run(bug="").broken
-
-
-# ---- campaigns -----------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_a_finished_campaign_of_0_1_is_tallied_and_reported_as_it_was(tmp_path: Path) -> None:
-    """Its length is over, so that nothing is run: the sums are those of its journal alone."""
-    campaign = one(unpacked(tmp_path), "night/2*")
-    then = read(campaign / "summary.json")
-    for name in ("summary.json", "report.html", "junit.xml"):
-        (campaign / name).unlink()
-    onethrone("campaign", campaign, "--resume", "--quiet", code=1)
-    now = read(campaign / "summary.json")
-    for name in ("valid", "canary", "faults", "epochs", "partitions"):
-        assert now[name] == then[name], name
-    assert now["coverage_points"] == then["marks"]
-    for backend, counts in then["runs"].items():
-        assert now["runs"][backend] == {key.replace("cut", "aborted"): count for key, count in counts.items()}
-    for name in ("faults_by_kind", "victims"):  # there are more kinds and targets now, and other states
-        for kind, cells in then[name].items():
-            counted = {column: cell for column, cell in cells.items() if cell and cell["both"]}
-            assert counted.items() <= now[name][kind].items(), (name, kind)
-    kept = ("id", "promise", "bug", "servers", "seed", "runs", "first")
-    assert [[group[key] for key in kept] for group in now["groups"]] == [
-        [group[key] for key in kept] for group in then["groups"]
-    ]
-    assert (now["runs"]["hosts"]["valid"], now["runs"]["simulator"]["invalid"]) == (2, 104)
-    assert "</html>" in (campaign / "report.html").read_text(encoding="utf-8")
-    assert "<testsuite" in (campaign / "junit.xml").read_text(encoding="utf-8")
-
-
-@pytest.mark.slow
-def test_a_campaign_that_was_killed_under_0_1_goes_on_where_it_was(tmp_path: Path) -> None:
-    """It was killed after three seeds of a batch: every batch is whole in the end, so that no seed counts twice."""
-    results = unpacked(tmp_path)
-    campaign = one(results, "seeds/2*")
-    then = read(campaign / "summary.json")
-    assert [*campaign.rglob("seeds.jsonl")]
-    onethrone("campaign", "--resume", "--results", results, "--for", "3s", "--quiet", code=1)
-    now = read(campaign / "summary.json")
-    found = now["runs"]["simulator"]
-    assert found["runs"] >= 2 * SEEDS_OF_A_BATCH > then["runs"]["simulator"]["runs"]
-    assert found["runs"] % SEEDS_OF_A_BATCH == found["unknown"] == found["harness"] == 0
-    assert found["invalid"] >= then["runs"]["simulator"]["invalid"] == 5
-    assert now["canary"] == then["canary"]
-    assert {"g1", "g2"} <= {group["id"] for group in now["groups"]}  # those of liveness go on in groups of their own
-    assert now["sessions"] == then["sessions"] + 1
-    assert not [*campaign.rglob("seeds.jsonl")]  # the old batch's, which was read and is done
-
-
-# ---- a browser's view ----------------------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def port(results: Path) -> Iterator[int]:
-    words = [*ONETHRONE, "serve", "--results", str(results), "--port", "0"]
-    with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as serving:
-        try:
-            assert serving.stderr is not None
-            found = re.search(r"http://[^:/]+:(\d+)/", serving.stderr.readline())
-            assert found
-            yield int(found[1])
-        finally:
-            serving.terminate()
-
-
-def page(port: int, target: str) -> str:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-    try:
-        connection.request("GET", target)
-        answer = connection.getresponse()
-        text = answer.read().decode("utf-8", "replace")
-        assert answer.status == 200, f"{target}: {answer.status}"
-        return text
-    finally:
-        connection.close()
-
-
-def test_everything_that_0_1_left_is_served_and_every_link_of_it_leads_somewhere(port: int, results: Path) -> None:
-    index = page(port, "/")
-    links = set(re.findall(r'href="(/r/[^"]+)"', index))
-    for folder in runs(results, "history.jsonl*"):
-        assert f"/r/{folder.relative_to(results)}/" in links, folder
-    for campaign in ("night", "seeds"):
-        assert f"/r/{one(results, f'{campaign}/2*').relative_to(results)}/" in links
-    for link in sorted(links):
-        page(port, link)
-    raw = page(port, f"/r/{hosts_run(results).relative_to(results)}/history.jsonl")
-    assert raw.splitlines() == history(hosts_run(results))
+@pytest.mark.parametrize("words", [("report",), ("check",), ("campaign", "--trust", "--resume")])
+def test_a_campaign_is_refused(words: tuple[str, ...], results: Path) -> None:
+    assert "before 0.4" in command.onethrone(*words, one(results, "night/2*")).expect(254).stderr

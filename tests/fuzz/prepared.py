@@ -32,7 +32,7 @@ def prepared(folder: Path) -> Iterator[Corpus]:
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.simulated_run import SimulatorSettings
 
-    for name in ("run", "small", "served", "v0_1"):
+    for name in ("run", "small", "served"):
         (folder / name).mkdir()
     simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder / "run")
     shutil.copytree(folder / "run", folder / "small", dirs_exist_ok=True)
@@ -40,17 +40,17 @@ def prepared(folder: Path) -> Iterator[Corpus]:
     for path in (folder / "small").rglob("*.jsonl"):
         lines = path.read_bytes().splitlines(keepends=True)
         path.write_bytes(b"".join(lines[:60] + (lines[-12:] if path.name == "history.jsonl" else [])))
-    with tarfile.open(TESTS / "compat/v0_1/results.tar.xz") as archive:
+    with tarfile.open(TESTS / "journeys/recorded/campaign.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
-        archive.extractall(folder / "v0_1")
-    (old_campaign,) = (folder / "v0_1/results/night").glob("2*")
+        archive.extractall(folder / "recorded")
+    (recorded,) = (folder / "recorded").glob("2*")
     campaign = folder / "campaign"
     campaign.mkdir()
-    for path in old_campaign.iterdir():
+    for path in recorded.iterdir():
         if path.is_file() and path.name not in ("report.html", ".lock"):  # cases must not share a lock
             shutil.copy(path, campaign)
     _prepare_node(folder / "node")
-    saved.prepare(folder / "saved", folder / "run", old_campaign)
+    saved.prepare(folder / "saved", folder / "run", recorded)
     stderr = folder / "stderr"
     old = os.dup(2)
     with stderr.open("ab") as file:

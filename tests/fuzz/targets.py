@@ -183,9 +183,7 @@ def _shrink(box: Box) -> list[str]:
 
 
 def plan(box: Box) -> str:
-    text = box.rng.choice(
-        [(box.corpus.run / "plan.toml").read_bytes(), (TESTS / "compat/v0_1/run.toml").read_bytes(), _PLAN]
-    )
+    text = box.rng.choice([(box.corpus.run / "plan.toml").read_bytes(), _PLAN])
     box.write("schedule.json", (box.corpus.run / "schedule.json").read_bytes())
     box.write("ssh_config", SSH_CONFIG)
     text = toml_changed(box.rng, text)
@@ -264,7 +262,7 @@ def _campaign_text(box: Box) -> bytes:
 
     rng = box.rng
     text = rng.choice([
-        (TESTS / "compat/v0_1/campaign.toml").read_bytes(), (box.corpus.campaign / "campaign.toml").read_bytes(),
+        (box.corpus.campaign / "campaign.toml").read_bytes(),
         TEMPLATE.format(path="campaign.toml").encode(),
     ])  # fmt: skip
     if rng.randrange(2):

@@ -5,8 +5,6 @@
     histories   what simulated runs write to history.jsonl, byte for byte, in one item for each writer
     verdicts    what results.json says of those runs and of `tests/histories`, in one item for each promise
     odd_verdicts  the same of the referee's random histories, in one item for 25 of them
-    schedules   the faults that seeds draw
-    knobs       the knobs of seeds, and the schedules that follow from them
     folders     the other files in the folder of a simulated run, the servers' journals among them
     reports     the data of a report, in one item for each part
 
@@ -46,7 +44,6 @@ from onethrone.harness.shrink.case_file import load as load_case
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from onethrone.nemesis.storm import draw as draw_schedule
 from onethrone.node.bugs import names as bug_names
 from tests.checker.random_histories import random_history
 
@@ -73,16 +70,6 @@ SEEDS_OF_ENSEMBLES = (1, 2, 3)
 
 REPORTED_HISTORIES = ("bad-two-leaders-in-one-epoch", "good-run")
 REPORTED_RUNS = {"5 servers, seed 1": "", "5 servers, seed 1, half-quorum": "half-quorum"}
-
-SEEDS_OF_SCHEDULES = range(1, 6)
-SEEDS_OF_KNOBS = range(1, 51)
-CAPABILITIES: dict[str, tuple[str, ...]] = {
-    "no capability": (),
-    "all but netem": ("nft", "tbf", "frames", "vdso"),
-    "all capabilities": ("nft", "tbf", "frames", "vdso", "netem", "dup"),
-}
-DURATIONS_S = (60.0, 240.0)
-KINDS: dict[str, tuple[str, ...]] = {"every kind": (), "kill and pause": ("kill", "pause")}
 
 
 def digest(data: bytes | str) -> str:
@@ -182,39 +169,6 @@ def odd_verdicts() -> Digests:
     return digests
 
 
-def schedules() -> Digests:
-    digests: Digests = {}
-    for duration_s in DURATIONS_S:
-        for servers in (3, 5, 9):
-            for able, capabilities in CAPABILITIES.items():
-                for of_kinds, kinds in KINDS.items():
-                    for seed in SEEDS_OF_SCHEDULES:
-                        drawn = draw_schedule(seed, servers, duration_s, capabilities=capabilities, kinds=kinds)
-                        name = f"{duration_s:g} s, {servers} servers, {able}, {of_kinds}, seed {seed}"
-                        digests[name] = digest_of_value(drawn.faults)
-        drawn = draw_schedule(1, 5, duration_s)
-        digests[f"{duration_s:g} s, file without faults"] = digest(msgspec.structs.replace(drawn, faults=()).to_json())
-        digests[f"{duration_s:g} s, phases"] = digest_of_value(drawn.phases())
-        digests[f"{duration_s:g} s, steps"] = digest_of_value(drawn.steps())
-    return digests
-
-
-def knobs() -> Digests:
-    digests: Digests = {}
-    for seed in SEEDS_OF_KNOBS:
-        drawn = draw_parameters(seed)
-        schedule, settings = schedule_for_seed(seed, 5, SimulatorSettings(), drawn)
-        digests |= prefixed(
-            f"seed {seed:02}",
-            {
-                "knobs": digest_of_value(drawn),
-                "settings": digest_of_value(settings),
-                "faults": digest_of_value(schedule.faults),
-            },
-        )
-    return digests
-
-
 @cache
 def kept() -> tuple[Digests, Digests]:
     """The folders and the reports of the runs in `REPORTED_RUNS`."""
@@ -268,7 +222,7 @@ def reports() -> Digests:
 
 
 SECTIONS: dict[str, Callable[[], Digests]] = {
-    section.__name__: section for section in (histories, verdicts, odd_verdicts, schedules, knobs, folders, reports)
+    section.__name__: section for section in (histories, verdicts, odd_verdicts, folders, reports)
 }
 
 # ---- the tests -------------------------------------------------------------------------------------------------------

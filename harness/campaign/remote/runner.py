@@ -251,6 +251,6 @@ def check(campaign: Path) -> int:
 def _decode(text: str, kind: type[AnyPlan]) -> AnyPlan:
     """A plan that the controller has checked.  Raises UsageError if this machine lacks its plug-in."""
     problems: list[toml.Problem] = []
-    plan = toml_document.decode(toml.upgrade(tomllib.loads(text), kind, {}), kind, problems)
+    plan = toml_document.decode(toml.with_canonical_keys(tomllib.loads(text), kind), kind, problems)
     toml.refuse("", problems)
     return plan

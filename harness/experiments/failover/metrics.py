@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from typing import Annotated, Any, Literal, get_args
@@ -253,11 +252,5 @@ def load(path: Path, where: str = "") -> Failover:
 
 
 def decode(text: bytes) -> Failover:
-    """Decode a `failover.json` of any version.  Raises one of JSON_ERRORS."""
-    document = msgspec.json.decode(text)
-    with suppress(TypeError, KeyError):  # it has no comparison, or one with the current keys
-        compared = document["compared"]
-        compared["alpha"] = compared["level"]
-        for comparison in compared["samples"]:
-            comparison["metric"], comparison["p_value"] = comparison["figure"], comparison["chance"]
-    return msgspec.convert(document, Failover)
+    """Decode a `failover.json`.  Raises one of JSON_ERRORS."""
+    return msgspec.json.decode(text, type=Failover)

@@ -50,8 +50,6 @@ DEFAULT_PARENT, PREFIX = Path("/var/tmp"), "onethrone-lab-"
 
 _SUPERVISOR = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
 """The supervisor's program.  It finds the code that is running here, and takes nothing from the current folder."""
-_SUPERVISOR_MODULES = (supervisor.__name__.encode(), b"harness.hosts.provision.warden")
-"""What identifies a supervisor's command line: ours, or that of 0.2, whose labs may still be up."""
 _ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
     MissingTool("ip", "the hosts' network", "iproute2"),
@@ -155,7 +153,12 @@ class Lab:
                 "no lab is up here", where=str(path), remedy="`onethrone hosts list` names those that are."
             ) from None
         lab = cls(
-            path, _addresses(len(pids)), pids, _supervisor_pid(facts), int(facts["creator"]), facts.get("scheme", "lab")
+            path,
+            _addresses(len(pids)),
+            pids,
+            int(facts["supervisor"]),
+            int(facts["creator"]),
+            facts.get("scheme", "lab"),
         )
         if not _is_supervisor(lab.supervisor_pid, path):
             raise UsageError(
@@ -204,7 +207,7 @@ def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
         return []
     # As the supervisor sees it: it may have a file system of its own.
     with contextlib.suppress(FileNotFoundError, KeyError):
-        if _supervisor_pid(json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text())) == pid:
+        if int(json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text())["supervisor"]) == pid:
             return []
     if not any(_parent(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):
         return []  # it has no hosts: it is about to make its directory, or has just removed it
@@ -216,7 +219,7 @@ def end(directory: Path, supervisor_pid: int | None = None) -> None:
     """End the lab in `directory`, or remove what is left of one whose processes were killed."""
     if supervisor_pid is None:
         try:
-            supervisor_pid = _supervisor_pid(json.loads((directory / "lab.json").read_text()))
+            supervisor_pid = int(json.loads((directory / "lab.json").read_text())["supervisor"])
         except OSError:
             supervisor_pid = None
         except (ValueError, KeyError, TypeError):
@@ -377,13 +380,9 @@ def _supervisor_arguments(pid: int) -> list[str]:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return []
-    positions = [at for at, argument in enumerate(argv) if argument == b"serve" and argv[at - 1] in _SUPERVISOR_MODULES]
+    module = supervisor.__name__.encode()
+    positions = [at for at, argument in enumerate(argv) if argument == b"serve" and argv[at - 1] == module]
     return list(map(os.fsdecode, argv[positions[0] + 1 :])) if positions and not argv[0].endswith(b"unshare") else []
-
-
-def _supervisor_pid(marker: Mapping[str, Any]) -> int:
-    """The supervisor that a `lab.json` names, in 0.2 as "warden".  Raises KeyError, TypeError or ValueError."""
-    return int(marker["supervisor" if "supervisor" in marker else "warden"])
 
 
 def _is_supervisor(pid: int, directory: Path) -> bool:

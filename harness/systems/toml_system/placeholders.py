@@ -82,7 +82,7 @@ def defaults(table: Any, problems: list[Problem]) -> dict[str, Value]:
             problems.append(Problem("settings", name, problem))
         else:
             valid[name], hints[name] = value, float if name.endswith("_s") else type(value)
-    return toml.decode_fields(valid, hints, problems, "settings", {})
+    return toml.decode_fields(valid, hints, problems, "settings")
 
 
 def _problem(name: str, value: Any) -> str:

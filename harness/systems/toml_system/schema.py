@@ -6,7 +6,7 @@ The rules:
 2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
 4.  `log_format = "NAME"` adds the patterns of `catalog/logs/NAME.toml`, after the file's own.
-5.  A key of 0.2 still works, with a warning.  A file in a run's folder gets no warnings: we copied it there.
+5.  A file in a run's folder gets no warnings: we copied it there.
 6.  A Compose file stands for a file whose only keys are `compose` and `name`.
 """
 
@@ -64,11 +64,9 @@ def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | Non
 
 
 def read_document(path: Path) -> toml.Document:
-    """Read a TOML system without validating it, and warn of old keys and doubtful placeholders.  Raises UsageError."""
-    renamed: dict[str, str] = {}
-    document = toml.upgrade(document_of(path), SystemFile, renamed)
+    """Read a TOML system without validating it, and warn of doubtful placeholders.  Raises UsageError."""
+    document = toml.with_canonical_keys(document_of(path), SystemFile)
     if not provenance.in_run(path):
-        toml.warn_of_old_keys(path, renamed)
         toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
     return document
 
@@ -184,12 +182,8 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
 
 
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
-    """Copy a TOML system, and the files that it names with these settings.  Raises OSError.
-
-    One from a run of 0.2 gets the new keys, so that the copy is valid in any folder.
-    """
-    original = toml.read(source, noun="system file")
-    document = toml.upgrade(original, SystemFile, {})
+    """Copy a TOML system, and the files that it names with these settings.  Raises OSError."""
+    document = original = toml.read(source, noun="system file")
     if os.path.isabs(name := sources.compose_name(document, settings)):  # its copy gets a short name
         document = document | {"compose": os.path.basename(name)}
     sources.copy(sources.names(document, settings), source, target)

@@ -20,7 +20,7 @@ convergence = "10s"
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
@@ -43,8 +43,6 @@ SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
 class PeersTable(msgspec.Struct, frozen=True):
     """How `{peers}` and `{others}` are written: the format of one server, and the text between two."""
 
-    RENAMED: ClassVar = {"each": "format", "between": "separator"}
-
     format: str = "{address}"
     separator: str = ","
 
@@ -58,8 +56,6 @@ class PeersTable(msgspec.Struct, frozen=True):
 
 class PatternsTable(msgspec.Struct, frozen=True):
     """Patterns for the lines of a log.  Several for one key are alternatives."""
-
-    RENAMED: ClassVar = {"looks": "no_leader", "complains": "error"}
 
     leads: Patterns = ()
     follows: Patterns = ()
@@ -220,8 +216,6 @@ class AssumedTable(msgspec.Struct, frozen=True):
 
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
-
-    RENAMED: ClassVar = {"says": "patterns", "ask": "poll"}
 
     start: str = ""
     compose: str = ""

@@ -49,16 +49,6 @@ def test_a_command_without_its_arguments_explains_itself(
 
 
 @pytest.mark.parametrize(
-    ("name", "replacement"), [("lab", "hosts up"), ("images", "hosts images"), ("export", "--to"), ("unpack", "check")]
-)
-def test_a_command_of_0_2_names_its_replacement(
-    name: str, replacement: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    code, out, err = command(capsys, name, "anything")
-    assert (code, out, replacement in err) == (254, "", True)
-
-
-@pytest.mark.parametrize(
     ("subject", "example"), [("systems", "etcd"), ("faults", "partition"), ("bugs", "half-quorum")]
 )
 def test_list_names_and_describes_each(subject: str, example: str, capsys: pytest.CaptureFixture[str]) -> None:

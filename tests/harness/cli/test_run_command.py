@@ -40,7 +40,6 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         (("--name", ""), "--name: it is empty"),
         (("--results", ""), "it is empty"),
         (("--kinds", " "), "--kinds: it is empty"),
-        (("--lease", "30s"), "--lease is called --heal-after since 0.3"),
         (
             ("--time-limit", "15"),
             "--time-limit (in a plan, [time] limit_s): 15 s is too short for a storm and two recovery phases",

@@ -21,7 +21,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover import metrics, report
 from onethrone.harness.experiments.failover.baseline import Baseline, judge, rank_test, smallest_p_value
 from onethrone.harness.experiments.failover.measurement import Measurement
-from onethrone.harness.experiments.failover.metrics import FILE, Distribution, FailoverRow, decode
+from onethrone.harness.experiments.failover.metrics import FILE, Distribution, FailoverRow
 from onethrone.harness.experiments.failover.rounds import Round, rounds_of
 from onethrone.harness.experiments.failover.schedules import run_of
 from onethrone.harness.plan.hosts import HostsPlan
@@ -211,15 +211,6 @@ def test_large_samples_have_the_result_of_scipys_own_test() -> None:
 def test_failed_rounds_have_an_exact_p_value() -> None:
     """All 6 failures of 40 rounds are among the later 20."""
     assert rank_test([1.0] * 6 + [0.0] * 14, [0.0] * 20) == pytest.approx(math.comb(20, 6) / math.comb(40, 6))
-
-
-def test_a_comparison_that_version_0_2_saved_is_read() -> None:
-    before = measured(row([1.0, 2.0]))
-    now = msgspec.structs.replace(before, compared=Baseline(before, "b").compare(before))
-    text = msgspec.json.encode(now)
-    old = text.replace(b'"alpha"', b'"level"').replace(b'"metric"', b'"figure"').replace(b'"p_value"', b'"chance"')
-    assert old != text
-    assert decode(old) == decode(text) == now
 
 
 def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> None:

@@ -1,4 +1,7 @@
-"""Excerpts from the logs of our own runs, against the outages in those runs' histories.  `make suite NAME=outages` tries more."""
+"""Excerpts from the logs of our own runs, against the outages in those runs' histories.
+
+`make suite NAME=outages` tries more.
+"""
 
 from __future__ import annotations
 

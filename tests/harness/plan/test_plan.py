@@ -85,7 +85,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
         ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
-        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nlease_s = 1e12", "heal_after_s: above 0"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nheal_after_s = 1e12", "heal_after_s: above 0"),
         ("[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
         (
             "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['clock']",
@@ -157,36 +157,6 @@ def test_the_settings_of_a_system_stand_in_its_own_table(tmp_path: Path) -> None
     assert (plan.system, plan.system_settings) == ("zookeeper", ReleaseSettings(tick_ms=200))
 
 
-OLD_KEYS = "system = 'zookeeper'\n[hosts]\nlab = 4\noutside = ''\n[ensemble]\ntick_ms = 200\nobservers = ['n4']\n"
-
-
-def test_an_old_key_in_a_plan_that_a_user_wrote_works_with_a_warning(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    plan = load(write(tmp_path, "[hosts]\nlab = 4\noutside = 'power'\n"))
-    assert plan.hosts == plans.HostsPlan(make="lab:4", power_command="power")
-    assert capsys.readouterr().err.endswith('lab = 4 is now make = "lab:4", outside is now power_command\n')
-
-
-def test_an_old_key_beside_its_new_name_or_in_the_wrong_table_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, OLD_KEYS.replace("[ensemble]", "power_command = ''\n[ensemble]")))
-    assert [line.partition("plan.toml:")[2] for line in str(caught.value).splitlines()] == [
-        "4: [hosts] outside: this key is now called power_command",
-        "7: [ensemble] tick_ms: this key now belongs in [system.zookeeper]",
-    ]
-
-
-@pytest.mark.parametrize(
-    ("neighbor", "hosts"),
-    [("history.jsonl", plans.HostsPlan(make="lab:4")), ("simulated.json", plans.HostsPlan(simulated=4))],
-)
-def test_a_plan_in_the_folder_of_an_old_run_is_upgraded(neighbor: str, hosts: plans.HostsPlan, tmp_path: Path) -> None:
-    (tmp_path / neighbor).touch()
-    plan = load(write(tmp_path, OLD_KEYS))
-    assert (plan.hosts, plan.system_settings, plan.ensemble.observers) == (hosts, ReleaseSettings(tick_ms=200), ("n4",))
-
-
 def test_settings_that_are_the_defaults_are_no_settings(tmp_path: Path) -> None:
     assert load(write(tmp_path, "[system.onethrone]\ntick_ms = 500\n")) == plans.Plan()
     assert load(write(tmp_path, plans.Plan().to_toml())) == plans.Plan()
@@ -226,7 +196,7 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
         ("[system.onethrone]\ntick_ms = 'x'", ["[system.onethrone] tick_ms: needs a whole number, not the string 'x'"]),
         (
             "[system.onethrone]\ntick_ms = 5\n[ensemble]\ntick_ms = 5",
-            ["[ensemble] tick_ms: this key now belongs in [system.onethrone]"],
+            ["[ensemble] tick_ms: this key belongs in [system.onethrone]"],
         ),
         ("ensemble = 7", ["ensemble: needs a table, not 7"]),
         ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the string 'telnet'"]),

@@ -112,13 +112,12 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
     "plug-in of a host": ({"hosts": {"make": "lab:3", "systems": {"n1": "NAME.extra:X"}}}, ".extra:X"),
     "described": ({"system": "thing.toml"}, f"user = root\n      start = {TOUCH}"),
     "jars": ({"system": {"zookeeper": {"jars": "/tmp/lib"}}}, "/tmp/lib"),
-    "jars as in 0.1": ({"system": "zookeeper", "ensemble": {"jars": "/tmp/lib"}}, "/tmp/lib"),
     "ssh_config": ({"system": "etcd", "hosts": THEIR_HOSTS}, f'Match exec "{TOUCH}"'),
     "attach": (
         {"system": "zookeeper", "hosts": THEIR_HOSTS, "attach": {"pid_file": "/p", "log": "/l", "start": "reboot"}},
         f"sh -c '{TOUCH}; false'",
     ),
-    "power_command": ({"system": "etcd", "hosts": {"names": NAMES, "outside": f"sh -c '{TOUCH}'"}}, TOUCH),
+    "power_command": ({"system": "etcd", "hosts": {"names": NAMES, "power_command": f"sh -c '{TOUCH}'"}}, TOUCH),
     "packages": ({"system": "etcd", "hosts": {"make": "containers:3@trixie+miner"}}, "+miner"),
     "host name": ({"system": "etcd", "hosts": {"names": ["n1", "n2", "`reboot`"]}}, "`reboot`"),
 }
@@ -292,7 +291,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
     folder = fake_campaign(Path("night"), None)
-    plan = {"simulator": {"processes": 0}, "settings": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
+    plan = {"simulator": {"processes": 0}, "targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
     (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
     edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
     assert onethrone("compare", folder, folder)[0] in (0, 2)

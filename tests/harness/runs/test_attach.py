@@ -1,6 +1,7 @@
 """Faults on a ZooKeeper ensemble of somebody else's, which systemd runs, and which is then exactly as it was before.
 
-The hosts are those of `existing_hosts`, with rules and a queue of their owner's.  `make suite NAME=attach` runs this file.
+The hosts are those of `existing_hosts`, with rules and a queue of their owner's.
+`make suite NAME=attach` runs this file.
 """
 
 from __future__ import annotations

@@ -108,10 +108,9 @@ def test_a_case_that_is_none_is_an_error_that_says_where(text: str, tmp_path: Pa
         case_file.load(file)
 
 
-def test_a_case_with_weights_is_read_back_and_so_is_one_with_the_key_of_version_0_2() -> None:
+def test_a_case_with_weights_is_read_back() -> None:
     case = case_file.load(HERE / "half-quorum.json")
     settings = msgspec.structs.replace(case.settings, groups=((1, 2), (3,)), weights={3: 2})
     parameters = msgspec.structs.replace(case.parameters, resets=0.5)
     case = msgspec.structs.replace(case, settings=settings, parameters=parameters)
     assert case_file.parse(case.to_json()) == case
-    assert case_file.parse(case.to_json().replace('"parameters"', '"knobs"')) == case

@@ -1,15 +1,13 @@
-"""Labs work with Pythons that lack newer system calls, and labs of 0.2 can still be found and removed."""
+"""Labs work with Pythons that lack newer system calls."""
 
-import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from onethrone.harness.hosts.provision import lab, registry, supervisor
-from tests.support.labs import DEADLINE_S, ssh
+from onethrone.harness.hosts.provision import lab, supervisor
+from tests.support.labs import ssh
 from tests.support.paths import ROOT
 
 OPTIONAL_CALLS = {
@@ -39,23 +37,3 @@ runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
     with lab.Lab.up(1, tmp_path / "lab") as hosts:
         assert ssh(hosts, "n1", "hostname") == "n1"
     assert list(tmp_path.iterdir()) == []
-
-
-@pytest.mark.lab
-def test_a_lab_of_0_2_is_listed_and_removed(tmp_path: Path) -> None:
-    """Its supervisor has another module in its command line, and another key in `lab.json`."""
-    directory, provisioner = tmp_path / "lab", registry.provisioner("lab")
-    directory.mkdir()
-    arguments = ["-m", "harness.hosts.provision.warden", "serve", str(directory), "1", "10.42.0", "0", "lab", ""]
-    program = "print(flush=True); input()"
-    with subprocess.Popen(
-        [sys.executable, "-c", program, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as process:
-        assert process.stdout is not None
-        process.stdout.readline()
-        marker = {"warden": process.pid, "ephemeral": False, "creator": 0, "hosts": {"n1": process.pid}}
-        (directory / "lab.json").write_text(json.dumps(marker))
-        assert directory in [entry.directory for entry in provisioner.list()]
-        assert provisioner.down(directory)
-        assert process.wait(DEADLINE_S) < 0
-    assert not directory.exists()

@@ -86,7 +86,7 @@ def test_the_text_of_a_spec_and_a_plan_of_it_are_that_spec_again(text: str) -> N
     assert spec.first(2).names == spec.names[:2]
 
 
-def test_a_plan_of_0_1_says_a_number_alone() -> None:
+def test_the_plan_of_a_simulated_run_stands_for_a_lab() -> None:
     assert host_spec(HostsPlan(simulated=3)) == registry.parse("lab:3")
 
 

@@ -16,7 +16,6 @@ from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.reports import LogParser, ProcessStarted, ReportedError, StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.patterns import PatternSet
-from onethrone.harness.systems.toml_system.schema import read
 from tests.support.toml_systems import NODES, answer, load_system, parse, refused
 
 THING = r"""
@@ -296,41 +295,3 @@ def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path
     (tmp_path / "night.toml").write_text('[[targets]]\nname = "a"\nsystem = "thing.toml"\n')
     (target,) = toml_document.read(tmp_path / "night.toml", Plan)["targets"]
     assert target["system"] == str(tmp_path / "thing.toml")
-
-
-# ---- the keys of 0.2 -------------------------------------------------------------------------------------------------
-
-OLD = """start = "thingd {peers}"
-[peers]
-each = "{id}"
-between = ";"
-[ask]
-command = "thingctl status"
-[says]
-leads = 'I lead'
-looks = 'election begins'
-complains = 'panic'
-"""
-
-
-def test_old_keys_work_with_one_warning_that_names_the_new_ones(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    (tmp_path / "thing.toml").write_text(OLD)
-    assert read(tmp_path / "thing.toml") == read(tmp_path / "thing.toml")
-    (warning,) = capsys.readouterr().err.splitlines()
-    assert all(f"is now {new}" in warning for new in ("format", "separator", "poll", "patterns", "no_leader", "error"))
-
-
-def test_the_copy_in_a_run_of_0_2_still_works_and_so_does_a_copy_of_it(tmp_path: Path) -> None:
-    run, elsewhere = tmp_path / "run", tmp_path / "elsewhere"
-    run.mkdir()
-    elsewhere.mkdir()
-    (run / "thing.toml").write_text(OLD)
-    (run / "plan.toml").write_text('system = "thing.toml"\n')
-    (run / "history.jsonl").touch()
-    old = read(run / "thing.toml")
-    assert (old.peers.separator, old.poll.command) == (";", "thingctl status")
-    assert (old.patterns.no_leader, old.patterns.error) == (("election begins",), ("panic",))
-    save(Plan(system=str(run / "thing.toml")), elsewhere / "plan.toml")
-    assert read(elsewhere / "thing.toml") == old
