@@ -277,7 +277,7 @@ def simulate(
     results: StrPath = "results",
     name: str = "simulated",
 ) -> Run:
-    """Run our own election server in the simulator, as `onethrone simulate --seed N --no-explain` does.
+    """Run our own election server in the simulator, as `onethrone simulate --seed N` does.
 
     It needs no hosts, and the same arguments give the same history.
 
@@ -299,8 +299,8 @@ def simulate(
         UsageError: An argument is wrong, or the schedule is of a run of another system.
     """
     check_keywords(locals(), _SimulationOptions)
-    from onethrone.harness.simulator.branching import RunRecipe
     from onethrone.harness.simulator.parameters import draw_parameters
+    from onethrone.harness.simulator.recipe import RunRecipe
     from onethrone.harness.simulator.run import schedule_for_seed
     from onethrone.harness.simulator.source_run import DURATION_MAX_S, SourceRun, load_source_run
 

@@ -207,21 +207,18 @@ def test_the_installed_copy_is_the_one_that_runs(user: User) -> None:
 
 def test_simulate_shrink_and_run_the_emitted_test(user: User) -> None:
     assert user.run("onethrone", "simulate", "--seeds", "0:2", "--servers", "3", "--jobs", "2").startswith("Valid")
-    user.run(
-        "onethrone", "simulate", "--seed", "1", "--servers", "4", "--bug", "half-quorum", "--no-explain", codes=(1,)
-    )
-    user.run("onethrone", "shrink", "results/latest", "--runs", "8", "--jobs", "2", "--no-explain", "--out", "small")
+    user.run("onethrone", "simulate", "--seed", "1", "--servers", "4", "--bug", "half-quorum", codes=(1,))
+    user.run("onethrone", "shrink", "results/latest", "--runs", "8", "--jobs", "2", "--out", "small")
     (test,) = user.home.glob("small/test_*.py")
     assert "1 failed" in user.run("python", "-m", "pytest", "-q", str(test), codes=(1,))
     test.write_text(test.read_text().replace('"half-quorum")', '"none")'))
     assert "1 passed" in user.run("python", "-m", "pytest", "-q", str(test))
 
 
-def test_the_workers_of_a_campaign_and_of_an_exploration(user: User) -> None:
+def test_the_workers_of_a_campaign(user: User) -> None:
     """A busy machine may not get far enough for a verdict."""
     (user.home / "quick.toml").write_text(QUICK)
     user.run("onethrone", "campaign", "quick.toml", "--for", "10s", codes=(0, 2))
-    user.run("onethrone", "explore", "--servers", "2", "--jobs", "2", "--until", "10s", codes=(0, 2))
 
 
 @pytest.mark.lab

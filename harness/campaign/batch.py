@@ -38,9 +38,9 @@ from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.series.journal import Journal, lines
-from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
 from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 
 TRIES = 2

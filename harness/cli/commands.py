@@ -54,7 +54,6 @@ _SECTIONS = {
     },
     "Only for Onethrone's own election server": {
         "simulate": "Run it in a deterministic simulator, over many seeds.",
-        "explore": "Try every order of events, within bounds.",
         "replay": "Replay each server's recorded inputs, and compare the outputs.",
     },
 }

@@ -24,12 +24,6 @@ from onethrone.harness.results.verdict_file import saved_promises
 @click.option(
     "--step", is_flag=True, help="Step through one server's inputs, with the effects and state changes of each."
 )
-@click.option(
-    "--from",
-    "since",
-    metavar="TIME",
-    help="Start stepping at a time of the run (12.5s) or a line of the journal (line:812).",
-)
 @click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
 @click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
 @JSON
@@ -37,7 +31,6 @@ def replay(
     run: Path,
     server: str | None,
     step: bool,
-    since: str | None,
     until: str | None,
     bug: str | None,
     as_json: bool,
@@ -57,16 +50,15 @@ def replay(
     from onethrone.harness.replay.stepper import Position, step_through
 
     planted_bug = parse_bug(bug)
-    if step or since or until:
+    if step or until:
         if server is None:
-            raise UsageError("--step, --from and --until need a server", remedy="Name one with --server.")
+            raise UsageError("--step and --until need a server", remedy="Name one with --server.")
         if as_json:
-            raise UsageError("--json cannot be combined with --step, --from or --until")
+            raise UsageError("--json cannot be combined with --step or --until")
         on_terminal = step and sys.stdin.isatty() and sys.stdout.isatty()
         same = step_through(
             run,
             server,
-            since=Position(since, "--from") if since else None,
             until=Position(until, "--until") if until else None,
             verbose=step,
             bug=planted_bug,

@@ -39,7 +39,6 @@ from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
-from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.results.run_op import custom_promises
 from onethrone.harness.runs.options import (
     limits_of,
@@ -52,7 +51,6 @@ from onethrone.nemesis import schedule as schedules
 if TYPE_CHECKING:
     from onethrone.harness.experiments.suspects import Suspects
     from onethrone.harness.results.folder import RunFolder
-    from onethrone.harness.shrink import ShrinkResult
 
 NAME = "shrunk"
 
@@ -70,7 +68,6 @@ class _Options:
     jobs: int | None
     tries: int
     failures: int
-    explain: bool
     of_run: Options
     results: Path
     as_json: bool
@@ -105,12 +102,6 @@ class _Options:
     type=click.IntRange(1, 100),
     default=1,
     help="On hosts: keep a schedule if this many of its tries fail.",
-)
-@click.option(
-    "--explain/--no-explain",
-    default=True,
-    help="Explain when the smallest case's failure became inevitable, and how the nearest passing run differs."
-    " This takes a few seconds.",
 )
 @flags(*SAFETY)
 @RESULTS
@@ -201,32 +192,31 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
     progress = Progress(quiet=options.quiet)
-    with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
-        with progress.working("reproducing the failure", at_most_s=options.budget) as work:
-            shrunk = shrink(
-                options.run,
-                folder,
-                budget_s=options.budget,
-                runs_max=options.runs_max,
-                jobs=jobs,
-                log=progress.log,
-                update=work.describe,
-                promise=options.promise,
-                bug=options.planted_bug,
-            )
-        explained = _explain(shrunk, jobs) if options.explain else None
+    with (
+        signals.handled(signals.TERMINATING, _Interrupt()),
+        progress.as_current(),
+        progress.working("reproducing the failure", at_most_s=options.budget) as work,
+    ):
+        shrunk = shrink(
+            options.run,
+            folder,
+            budget_s=options.budget,
+            runs_max=options.runs_max,
+            jobs=jobs,
+            log=progress.log,
+            update=work.describe,
+            promise=options.promise,
+            bug=options.planted_bug,
+        )
     if options.as_json:
         paths = {"folder": str(folder), "test": str(shrunk.test), "schedule": str(folder / "schedule.json")}
-        explanation = {"explained": msgspec.to_builtins(explained)} if explained else {}
-        click.echo(json.dumps(shrunk._asdict() | paths | explanation))
+        click.echo(json.dumps(shrunk._asdict() | paths))
     else:
         click.echo(
             f"{plural(shrunk.faults_before, 'fault')} -> {shrunk.faults}: {shrunk.promise} is broken on "
             f"{shrunk.servers} servers, after {plural(shrunk.runs, 'run')} in {shrunk.took_s:g} s"
         )
         click.echo(shrunk.story)
-        for line in explained.describe() if explained else ():
-            click.echo(line)
         click.echo(report_in(folder) or folder)
         click.echo(f"test:  {shrunk.test}")
         click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(folder))}")
@@ -253,21 +243,6 @@ def _link_or_discard(run_folder: RunFolder) -> None:
 
 def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
-
-
-def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
-    """Explain why the smallest case fails. None if the search or the explanation was interrupted."""
-    from onethrone.harness.simulator.branching import RunRecipe
-    from onethrone.harness.simulator.explain import explain_if_possible
-    from onethrone.harness.simulator.source_run import load_source_run
-
-    if shrunk.interrupted:
-        return None
-    with warn_on_error(f"{shrunk.folder}: the failure cannot be explained"), contextlib.suppress(KeyboardInterrupt):
-        case = load_source_run(shrunk.folder)
-        recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.parameters)
-        return explain_if_possible(recipe, recipe.run(), shrunk.folder, jobs, shrunk.promise)
-    return None
 
 
 def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:

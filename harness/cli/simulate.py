@@ -10,12 +10,10 @@ import shlex
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
@@ -26,26 +24,19 @@ from onethrone.harness.cli.options import JSON, QUIET, RESULTS, Duration, RunPat
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.progress import Progress, time_left
-from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
-from onethrone.harness.results.explanation_file import Explanation
-from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.bug_search import (
     SIZES,
     BugSearchResults,
     budget_of,
     find_all_bugs,
     find_bug,
-    find_bug_in_worker,
-    with_bug,
 )
-from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.nemesis import models_of
-from onethrone.harness.simulator.parameters import Branch, draw_parameters
+from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
-from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis import SEED_MAX
@@ -57,9 +48,7 @@ if TYPE_CHECKING:
 SAVED_MAX = 10
 """Maximum number of failing seeds whose folders a sweep saves. The others are listed with their commands."""
 SHOWN_MAX = 20
-UNREACHED_SHOWN_MAX = 8
 _GROUPS = re.compile(r"\d{1,3}(,\d{1,3})*(/\d{1,3}(,\d{1,3})*)*")
-_BRANCHES = re.compile(r"\d{1,5}(\.\d{1,9})?:\d{1,10}(,\d{1,5}(\.\d{1,9})?:\d{1,10})*")
 _WEIGHTS = re.compile(r"\d{1,3}=\d{1,4}(,\d{1,3}=\d{1,4})*")
 
 
@@ -78,13 +67,9 @@ class _Options:
     schedule: Path | None
     repeat: str | None
     bug: str | None
-    search: str | None
-    branches: str | None
-    explain: bool
     jobs: int | None
     scheduler: str | None
     results: Path
-    name: str
     ci: CiFiles | None
     as_json: bool
     quiet: bool
@@ -94,27 +79,13 @@ class _Options:
         return self.seeds is not None or self.until is not None
 
     @property
-    def guided(self) -> bool | None:
-        """None leaves the kind of search to the planted bug."""
-        return None if self.search is None else self.search == "guided"
-
-    @property
     def workers(self) -> int:
         return self.jobs or len(os.sched_getaffinity(0))
 
     def check(self) -> None:
         """Raise UsageError for options that contradict each other."""
-        seed = self.seed
-        if seed is not None and self.many:
+        if self.seed is not None and self.many:
             raise UsageError("--seed is one run; --seeds and --until are many", remedy="Give one or the other.")
-        if self.branches is not None and seed is None:
-            raise UsageError("--branches belong to the run of one seed", remedy="Give that --seed, too.")
-        if self.guided and seed is not None:
-            raise UsageError(
-                "--seed is one run, and a guided search is many", remedy=f"Give --seeds {seed}:{seed + 1}."
-            )
-        if self.guided and self.schedule is not None:
-            raise UsageError("a guided search makes its own schedules", remedy="Leave out --schedule.")
         if self.repeat is not None and self.schedule is None:
             raise UsageError("there is no schedule to repeat", where="--repeat", remedy="Give a run with --schedule.")
 
@@ -147,30 +118,12 @@ class _Options:
 @click.option(
     "--bug",
     metavar="NAME|all|none",
-    help="Plant this bug in every server. all: search for each bug in turn. none: leave out the bug of the run that"
-    " --schedule names.",
-)
-@click.option(
-    "--search",
-    type=click.Choice(["random", "guided"]),
-    help="random: each seed is one run. guided: each seed is a search of 2,000 runs, which aims faults at rare"
-    " states. Default: random; guided for a rare --bug, unless you give --seed or --schedule.",
-)
-@click.option(
-    "--branches",
-    metavar="12.5:7,30:2",
-    help="Switch to another random seed at each of these times (SECONDS:SEED), to vary the rest of the run.",
-)
-@click.option(
-    "--explain/--no-explain",
-    default=True,
-    help="Explain in the report when a failure became inevitable, and how the nearest passing run differs."
-    " This takes a few seconds.",
+    help="Plant this bug in every server. all: search for each bug that is not rare. none: leave out the bug of the"
+    " run that --schedule names.",
 )
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes. Default: one per core.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
 @RESULTS
-@click.option("--name", default="simulated", help="Name of the runs' folder in the results.")
 @ci_options.given
 @JSON
 @QUIET
@@ -181,7 +134,6 @@ def simulate_command(**values: Any) -> int:
       onethrone simulate --seed 7
       onethrone simulate --seeds 0:1000
       onethrone simulate --until 10m
-      onethrone simulate --until 10m --search guided
       onethrone simulate --schedule results/latest --seeds 0:200
       onethrone simulate --bug half-quorum
       onethrone simulate --bug half-quorum --seeds 0:100
@@ -195,13 +147,12 @@ def simulate_command(**values: Any) -> int:
     spec = _sweep_spec(options, source, seed)
     for difference in source.differences(spec.bug):
         click.echo(f"onethrone: {schedule}: {difference}", err=True)
-    branches, explain_jobs = _parse_branches(options.branches or ""), options.workers if options.explain else 0
-    saver = _RunSaver(spec, source, options.results, options.name, schedule, options.repeat, branches, explain_jobs)
+    saver = _RunSaver(spec, source, options.results, schedule, options.repeat)
     fixed_size = options.servers or source.schedule or spec.settings != source.settings
     sizes = (spec.servers,) if fixed_size else SIZES
     try:
         if seed is not None:
-            return _run_one(saver, saver.recipe(seed), options)
+            return _run_one(saver, seed, options)
         if spec.schedule is None:  # a length that is too short is one error, not one for each seed
             schedule_for_seed(0, spec.servers, spec.settings, draw_parameters(0))
         else:  # and so is a fault that cannot be simulated
@@ -227,17 +178,16 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
         bug=options.bug,
     )
     bug = world.bug
-    spec = SweepSpec(world.servers, world.schedule, bug, world.settings, bool(options.guided))
     check_bug(bug, "", "all")
     if bug == "all" and (seed is not None or options.until is not None or options.scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
-    return with_bug(spec, bug, options.guided) if bug not in ("", "all") and seed is None else spec
+    return SweepSpec(world.servers, world.schedule, bug, world.settings)
 
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
     with progress.as_current():
-        result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
+        result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes)
     return _conclude(options, result.valid, result.summary, result.to_json())
 
 
@@ -252,31 +202,25 @@ def _conclude(options: _Options, valid: Valid, text: str, result: dict[str, Any]
 def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, options: _Options) -> int:
     """Search for one planted bug, and save the run that shows it."""
     saver.check_place()
-    if saver.spec.guided:
-        progress.log(f"looking for {saver.spec.bug} by guided search; this may take a few minutes")
     with progress.working(f"looking for {saver.spec.bug}", at_most_s=budget_of(saver.spec)):
-        search = (find_bug_in_worker if saver.spec.guided else find_bug)(saver.spec, range(SEED_MAX), sizes)
-    if search.recipe is None:
+        search = find_bug(saver.spec, range(SEED_MAX), sizes)
+    if search.seed is None:
         text = (
             f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
         )
         return _conclude(options, "unknown", text, BugSearchResults((search,)).to_json())
     progress.log(f"{search.description} of a core")
     saver.spec = saver.spec._replace(servers=search.servers)
-    return _run_one(saver, search.recipe if search.guided else saver.recipe(search.recipe.seed), options)
+    return _run_one(saver, search.seed, options)
 
 
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
-def _run_one(saver: _RunSaver, recipe: RunRecipe, options: _Options) -> int:
-    saver.check_branches(recipe)
-    started, seed = time.monotonic(), recipe.seed
-    run, folder = saver.run_and_save(recipe)
+def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
+    started = time.monotonic()
+    run, folder = saver.run_and_save(seed)
     wall_s = time.monotonic() - started
-    if not options.as_json:  # the explanation takes seconds
-        click.echo(run.verdict.summary)
-    explained = saver.explain(recipe, run, folder)
     if options.as_json:
         result = {
             "valid": run.valid,
@@ -290,88 +234,50 @@ def _run_one(saver: _RunSaver, recipe: RunRecipe, options: _Options) -> int:
             "report": report_in(folder),
             "simulated_s": round(run.seconds, 3),
             "wall_s": round(wall_s, 3),
-            "reached": run.reached,
-            "repeat": saver.command(seed, folder),
-        } | ({"explained": msgspec.to_builtins(explained)} if explained else {})
+            "repeat": saver.command(seed),
+        }
         click.echo(json.dumps(result))
     else:
+        click.echo(run.verdict.summary)
         for failure in run.failures:
             click.echo(f"  {failure.strip().splitlines()[-1]}")
-        for line in explained.describe() if explained else ():
-            click.echo(line)
         click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)
-        click.echo(f"again: {saver.command(seed, folder)}")
+        click.echo(f"again: {saver.command(seed)}")
     if options.ci:
         options.ci.write_run(folder, run.verdict, "\n".join(run.failures))
     return exit_codes.of(run.valid)
 
 
 class _RunSaver:
-    """Runs a seed, saves its folder, and explains why it failed."""
+    """Runs a seed, and saves its folder."""
 
     def __init__(
         self,
         spec: SweepSpec,
         source: SourceRun,
         results: Path,
-        name: str,
         schedule_path: Path | None,
         repeat: str | None,
-        branches: tuple[Branch, ...],
-        explain_jobs: int,
     ) -> None:
-        """`explain_jobs`: the number of processes that explain a failure; 0: none is explained."""
         self.spec = spec
         self._results = results
-        self._name = name
         self._schedule_path = schedule_path
         self._repeat = repeat
         self._source = source
-        self._branches = branches
-        self._explain_jobs = explain_jobs
 
     def check_place(self) -> None:
         """Raise UsageError if no run could be saved, before anything is run."""
         folders.check_writable(self._results)
 
-    def check_branches(self, recipe: RunRecipe) -> None:
-        """Raise UsageError if the run ends before the last of --branches. That takes a trial run."""
-        if self._branches and (last_s := self._branches[-1].at / SECOND) > (end_s := recipe.run().seconds):
-            raise UsageError(
-                f"the run ends at {end_s:.3f} s, before {last_s:g} s",
-                where="--branches",
-                remedy="Give an earlier time.",
-            )
+    def run_and_save(self, seed: int) -> tuple[SimulatedRun, Path]:
+        recipe = self.spec.recipe(seed)._replace(parameters=self._source.parameters_for(seed))
+        return recipe.run_and_save(self._results, NAME)
 
-    def run_and_save(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
-        return recipe.run_and_save(self._results, self._name)
-
-    def recipe(self, seed: int) -> RunRecipe:
-        spec = self.spec
-        parameters = self._source.parameters_for(seed)
-        if self._branches:
-            parameters = parameters or draw_parameters(seed)
-            earlier = (branch for branch in parameters.branches or () if branch.at <= self._branches[0].at)
-            parameters = msgspec.structs.replace(parameters, branches=(*earlier, *self._branches))
-        return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, parameters)
-
-    def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explanation | None:
-        """Explain a saved run. None if it did not fail, or with --no-explain."""
-        if run.valid is not False or not self._explain_jobs:
-            return None
-        from onethrone.harness.simulator.explain import explain_if_possible
-
-        return explain_if_possible(recipe, run, folder, self._explain_jobs)
-
-    def command(self, seed: int, folder: Path | None) -> str:
-        """The command that repeats a seed. A run from a guided search is repeated from its folder, if saved."""
+    def command(self, seed: int) -> str:
+        """The command that repeats a seed."""
         spec, source, path = self.spec, self._source, self._schedule_path
-        if spec.guided and folder is not None:
-            return rerun_command(folder)
-        command = _repeat_command(
-            seed, spec.servers, spec.bug, spec.settings, path, source.settings, source.bug, self._branches, spec.guided
-        )
+        command = _repeat_command(seed, spec.servers, spec.bug, spec.settings, path, source.settings, source.bug)
         return f"{command} --repeat {self._repeat}" if self._repeat else command
 
 
@@ -383,12 +289,9 @@ def _repeat_command(
     schedule: Path | None,
     source: SimulatorSettings,
     source_bug: str,
-    branches: Sequence[Branch] = (),
-    guided: bool = False,
 ) -> str:
-    """The command that repeats a run or a guided search. It omits what `source` and `source_bug` already imply."""
-    selection = ["--search", "guided", "--seeds", f"{seed}:{seed + 1}"] if guided else ["--seed", str(seed)]
-    argv = ["onethrone", "simulate", *selection, "--servers", str(servers)]
+    """The command that repeats a run. It omits what `source` and `source_bug` already imply."""
+    argv = ["onethrone", "simulate", "--seed", str(seed), "--servers", str(servers)]
     if schedule is not None:
         argv += ["--schedule", str(schedule)]
     if settings.duration_s != source.duration_s:
@@ -401,8 +304,6 @@ def _repeat_command(
         argv += ["--weights", ",".join(f"{sid}={weight}" for sid, weight in settings.weights.items())]
     if bug != source_bug:
         argv += ["--bug", bug or "none"]
-    if branches:
-        argv += ["--branches", ",".join(f"{Decimal(at) / SECOND:f}:{seed}" for at, seed in branches)]
     return shlex.join(argv)
 
 
@@ -413,7 +314,7 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     seeds, until, workers, scheduler = options.seeds, options.until, options.workers, options.scheduler or ""
     until_s = float("inf") if until is None else until
     if seeds is None:
-        seeds = "0:" if until is not None else "0:8" if saver.spec.guided else "0:100"
+        seeds = "0:" if until is not None else "0:100"
     numbers = _parse_seeds(seeds)
     if isinstance(numbers, _Endless) and until is None:
         raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
@@ -423,8 +324,6 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     total = len(numbers) if isinstance(numbers, range) else None
     watch = functools.partial(_show_tally, progress, total, until)
     sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
-    if saver.spec.guided:
-        progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     with progress.task(total):
         tally = sweep.run()
     if tally.valid is True and not tally.failovers and saver.spec.schedule is None:
@@ -436,14 +335,11 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:
-    runs = tally.simulations + sum(search.runs for search in tally.searching)
-    simulated_s = tally.seconds + sum(search.seconds for search in tally.searching)
     seeds = f"{tally.runs} of {plural(total, 'seed')}" if total else plural(tally.runs, "seed")
-    pace = plural(runs, "run") if runs > tally.runs else f"{tally.runs / (tally.wall_s or 1):.1f} seeds/s"
+    pace = f"{tally.runs / (tally.wall_s or 1):.1f} seeds/s"
     failing = tally.runs - tally.counts[True]
-    text = f"{seeds}, {pace}, {_format_length(simulated_s)} simulated, {failing} failing"
-    searched = tally.runs + sum(min(1.0, search.runs / RUNS) for search in tally.searching)
-    about_s = max(1.0, tally.wall_s * (total - searched) / searched) if total and searched else None
+    text = f"{seeds}, {pace}, {_format_length(tally.seconds)} simulated, {failing} failing"
+    about_s = max(1.0, tally.wall_s * (total - tally.runs) / tally.runs) if total and tally.runs else None
     progress.update(text, tally.runs, time_left(about_s, None if until_s is None else until_s - tally.wall_s))
 
 
@@ -458,14 +354,11 @@ def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
     saved: dict[int, Path] = {}
     tally.failing.sort(key=lambda result: (result.valid is not False, result.seed))
     for result in [result for result in tally.failing if result.seconds][:SAVED_MAX]:
-        recipe = result.recipe or saver.recipe(result.seed)
         try:
-            run, folder = saver.run_and_save(recipe)
+            run, folder = saver.run_and_save(result.seed)
         except (HarnessError, UsageError) as error:  # what was counted is worth more than a folder
             tally.problems.append(f"seed {result.seed} could not be saved: {error}")
             break
-        if not saved:  # one explanation takes as long as a hundred seeds
-            saver.explain(recipe, run, folder)
         saved[result.seed] = folder
         if classify(run)[1] != result.summary:
             tally.problems.append(
@@ -477,7 +370,6 @@ def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
 def _sweep_json(
     saver: _RunSaver, source: SourceRun, tally: SweepTally, saved: dict[int, Path], workers: int
 ) -> dict[str, Any]:
-    from onethrone.harness.simulator import coverage_points
 
     spec = saver.spec
     runs = tally.runs
@@ -494,7 +386,6 @@ def _sweep_json(
         "valid": tally.valid,
         "summary": _summary(tally),
         "seeds": runs,
-        "runs": tally.simulations,
         "failovers": tally.failovers,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
         "broken": dict(sorted(tally.broken.items())),
@@ -508,15 +399,13 @@ def _sweep_json(
                 "summary": result.summary,
                 "failures": list(result.failures),
                 "run": str(saved[result.seed]) if result.seed in saved else None,
-                "repeat": saver.command(result.seed, saved.get(result.seed)),
+                "repeat": saver.command(result.seed),
             }
             for result in tally.failing
         ],
         "reproduced": reproduced,
         "canary": {"runs": tally.canary_runs, "found": tally.canary_found},
         "problems": tally.problems,
-        "reached": dict(sorted(tally.reached.items())),
-        "never_reached": coverage_points.unreached(tally.reached),
         "workers": workers,
         "worker_deaths": tally.deaths,
         "simulated_s": round(tally.seconds, 1),
@@ -534,8 +423,7 @@ def _summary(tally: SweepTally) -> str:
 
 
 def _verdict_line(tally: SweepTally) -> str:
-    runs = f" ({plural(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
-    totals = f"{plural(tally.runs, 'seed')}{runs}, {_format_length(tally.seconds)} of simulated time"
+    totals = f"{plural(tally.runs, 'seed')}, {_format_length(tally.seconds)} of simulated time"
     if tally.valid is False:
         promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
         return f"Invalid: {tally.counts[False]} of {totals}: {promises}."
@@ -568,8 +456,6 @@ def _format_sweep(result: dict[str, Any]) -> str:
     if result["canary"]["runs"]:
         of = plural(result["canary"]["runs"], "run")
         lines.append(f"canary: a planted bug was found in {result['canary']['found']} of {of}")
-    reached, never = len(result["reached"]), result["never_reached"]
-    lines.append(f"coverage: {plural(reached, 'rare branch', 'rare branches')} reached" + _unreached(never))
     lines.append(
         f"{result['seeds_per_s']} seeds/s, {result['simulated_s_per_s']} simulated seconds a second on "
         f"{plural(result['workers'], 'worker')} ({result['simulated_s_per_core_s']} on one core), {result['wall_s']} s"
@@ -587,18 +473,6 @@ def _format_sweep(result: dict[str, Any]) -> str:
             lines.append(f"    saved: {failing['run']}")
         lines.append(f"    again: {failing['repeat']}")
     return "\n".join(lines)
-
-
-def _unreached(points: Sequence[str]) -> str:
-    if not points:
-        return ", all"
-    names = ", ".join(points[:UNREACHED_SHOWN_MAX])
-    more = (
-        f" and {len(points) - UNREACHED_SHOWN_MAX} more (--json names them)"
-        if len(points) > UNREACHED_SHOWN_MAX
-        else ""
-    )
-    return f"; never: {names}{more}"
 
 
 # ---- parsing options -------------------------------------------------------------------------------------------------
@@ -639,14 +513,3 @@ def _parse_weights(text: str) -> dict[int, int]:
     if not _WEIGHTS.fullmatch(text):
         raise UsageError(f"--weights {text!r}: give server ids with their weights, as in 4=2,9=0")
     return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}
-
-
-def _parse_branches(text: str) -> tuple[Branch, ...]:
-    """Parse `--branches`, such as "12.5:7,30:2": seed 7 from 12.5 s on, and seed 2 from 30 s on."""
-    if text and not _BRANCHES.fullmatch(text):
-        raise UsageError(f"--branches {text[:50]!r}: give seconds and seeds in the order of time, as in 12.5:7,30:2")
-    pairs = [pair.split(":") for pair in text.split(",") if pair]
-    branches = tuple(Branch(int(Decimal(at) * SECOND), int(seed)) for at, seed in pairs)
-    if [at for at, _ in branches] != sorted(at for at, _ in branches) or any(seed > SEED_MAX for _, seed in branches):
-        raise UsageError(f"--branches {text[:50]}: times have to rise, and a seed is at most {SEED_MAX}")
-    return branches

@@ -51,18 +51,11 @@ class Position:
             return self.line < line
         return time is not None and self.ns < time
 
-    def precedes(self, other: Position) -> bool:
-        """Whether this position lies before the other. False if one is a line and the other a time."""
-        if self.line is not None and other.line is not None:
-            return self.line < other.line
-        return self.line is None and other.line is None and self.ns < other.ns
-
 
 def step_through(
     run: Path,
     host: str,
     *,
-    since: Position | None,
     until: Position | None,
     verbose: bool,
     bug: str | None,
@@ -74,7 +67,6 @@ def step_through(
     Args:
         run: The run's folder.
         host: The server to replay.
-        since: Where to start showing steps. Default: at the first input.
         until: Where to stop. Default: at the last input.
         verbose: Whether to show each step, or only the final state.
         bug: The planted bug to replay with ("" for none). Default: the run's.
@@ -87,7 +79,7 @@ def step_through(
     Raises:
         UsageError: The journal is damaged, or the positions cannot be used.
     """
-    times = _clock_map(run, host, since, until)
+    times = _clock_map(run, host, until)
     path, current_line = run / host / JOURNAL, 0
 
     def is_past_end(line: int, entry: Entry) -> bool:
@@ -104,7 +96,7 @@ def step_through(
             same = same and digest(step.effects) == step.entry.effects
             if isinstance(step.entry, Start):
                 origin_ns, before = step.entry.now, {}
-            if verbose and (since is None or _has_reached(since, step, times)):
+            if verbose:
                 state = describe.state(step.server, origin_ns)
                 for line in _describe_step(step, times, before, state, full_state=not before):
                     write(line)
@@ -124,15 +116,12 @@ def step_through(
     return same
 
 
-def _clock_map(run: Path, host: str, since: Position | None, until: Position | None) -> ClockMap:
+def _clock_map(run: Path, host: str, until: Position | None) -> ClockMap:
     """Map the server's clock to run time. Raises UsageError if the positions cannot be found in its journal."""
-    if since is not None and until is not None and until.precedes(since):
-        raise UsageError(f"--from {since.text} comes after --until {until.text}, so no input lies between them")
     replayed = replay_run(run, host).servers[0]
     if replayed.damage and not replayed.inputs:
         raise UsageError(replayed.damage)
-    uses_times = any(position is not None and position.line is None for position in (since, until))
-    if uses_times and replayed.times.at(1, 0) is None:
+    if until is not None and until.line is None and replayed.times.at(1, 0) is None:
         raise UsageError(f"{run}: no run time is known of {host}'s inputs", remedy="Give lines, such as line:812.")
     return replayed.times
 
@@ -144,12 +133,6 @@ def _describe_end(
         return [f"{host}: no input lies before {until.text if until else 'the end'}"]
     heading = f"{host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}, its full state:"
     return ["", heading, *(f"  {name}: {value}" for name, value in describe.state(last.server, origin_ns).items())]
-
-
-def _has_reached(since: Position, step: ReplayedStep, times: ClockMap) -> bool:
-    return not (since.line is not None and step.line < since.line) and not (
-        since.line is None and (times.at(step.line, step.entry.now) or 0) < since.ns
-    )
 
 
 def _clock(time: int | None) -> str:

@@ -30,7 +30,6 @@ from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
 from onethrone.harness.report.drawing import group_data, observed, run_data
 from onethrone.harness.report.election_view import ElectionView, election_view
-from onethrone.harness.report.explanation import read_explanation
 from onethrone.harness.report.faults import describe_latency, fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
     as_dict,
@@ -212,7 +211,6 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
-        "explanation": read_explanation(run.folder, timeline.now),
         "data": run_data(timeline, lanes, opening, rows, on_timeline)
         | group_data(timeline, list(run.hosts), lanes, links, outages)
         | {"hosts": list(run.hosts.values()), "ops": run.lines.columns()}

@@ -1,4 +1,4 @@
-"""Extras whose failure must never hide a verdict: the report, the explanation, the narrative.
+"""Extras whose failure must never hide a verdict: the report and the narrative.
 
 with warn_on_error(f"{folder}: the report cannot be written"):
     write_report(...)                      # whatever this raises is a warning, and the command goes on

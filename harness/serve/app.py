@@ -17,7 +17,6 @@ from werkzeug.wrappers import Response as BaseResponse
 from werkzeug.wsgi import wrap_file
 
 from onethrone.checker import synonyms
-from onethrone.harness.results.explanation_file import PASSING
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalog import SORTS, Catalog, Query
 from onethrone.harness.serve.live import LiveRuns
@@ -172,14 +171,9 @@ class Site:
         return response
 
     def _has_page(self, folder: Path) -> bool:
-        """A real report is in a run's own folder.  Files from hosts are in the folders below it.
-
-        A simulated run has no hosts, and may have the passing run that its report compares it with.
-        """
+        """A real report is in a run's own folder.  Files from hosts are in the folders below it."""
         if folder == self.tree.root:  # it has no row
             return (folder / "campaign.jsonl").is_file()
-        if folder.name == PASSING and (row := self.catalog.row(folder.parent)):
-            return row.kind in ("simulated", "shrunk")
         return self.catalog.row(folder) is not None
 
     def _content_headers(self, file: BinaryIO, path: Path) -> dict[str, str]:

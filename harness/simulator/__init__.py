@@ -9,9 +9,7 @@
     clients          the workload, without sockets
     run              one run, from its seed to its verdict; `save_run` writes its folder
     source_run       reads a saved run, in order to repeat it
-    branching        continues a run from a given time with other seeds; `explain` builds on it
-    coverage_points  the rare branches that runs should reach
-    guided           a search that aims faults at rare states
+    recipe           all the inputs of one run
     sweep            many seeds on many cores, in the processes of `worker`
     bug_search       searches for planted bugs
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
@@ -13,8 +12,6 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import working
-from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import SweepSpec, make_pool
 from onethrone.node import bugs
 
@@ -39,14 +36,10 @@ class BugSearch(NamedTuple):
     """CPU seconds."""
     broken: tuple[str, ...]
     """All promises that any run of the search broke."""
-    guided: bool = False
-    recipe: RunRecipe | None = None
-    """The inputs of the run that broke the promise."""
 
     @property
     def description(self) -> str:
-        seed = f"{'guided search of ' if self.guided else ''}seed {self.seed}"
-        return f"{seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
+        return f"seed {self.seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
 class BugSearchResults(NamedTuple):
@@ -75,23 +68,15 @@ class BugSearchResults(NamedTuple):
         return "\n".join(lines)
 
     def to_json(self) -> dict[str, Any]:
-        hidden = ("bug", "recipe")
         return {
             "valid": self.valid,
-            "bugs": {s.bug: {k: v for k, v in s._asdict().items() if k not in hidden} for s in self.searches},
+            "bugs": {s.bug: {k: v for k, v in s._asdict().items() if k != "bug"} for s in self.searches},
         }
-
-
-def with_bug(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
-    """`spec` with this bug planted. If `guided` is None, a rare bug gets a guided search."""
-    if guided is None:
-        guided = bugs.info(bug).rare and spec.schedule is None
-    return spec._replace(bug=bug, guided=guided)
 
 
 def budget_of(spec: SweepSpec) -> float:
     """CPU seconds after which the search for the bug of `spec` gives up."""
-    return RARE_BUDGET_S if bugs.info(spec.bug).rare and spec.guided else BUDGET_S
+    return RARE_BUDGET_S if bugs.info(spec.bug).rare else BUDGET_S
 
 
 def find_bug(
@@ -102,36 +87,19 @@ def find_bug(
     if budget_s is None:
         budget_s = budget_of(spec)
     started = time.process_time()
-    runs, servers, failing_seed, failing_recipe = 0, 0, None, None
+    runs, servers, failing_seed = 0, 0, None
     broken: dict[str, None] = {}
-    all_runs = _runs(spec, seeds, sizes)
-    while (
-        failing_recipe is None
-        and time.process_time() - started < budget_s
-        and (item := next(all_runs, None)) is not None
-    ):
-        seed, recipe, run = item
-        runs, servers = runs + 1, recipe.servers
+    for seed in seeds:
+        if time.process_time() - started >= budget_s:
+            break
+        runs, servers = runs + 1, sizes[seed % len(sizes)]
+        run = spec._replace(servers=servers).recipe(seed).run()
         broken |= dict.fromkeys(run.broken)
         if bug.promise in run.broken:
-            failing_seed, failing_recipe = seed, recipe
+            failing_seed = seed
+            break
     took_s = time.process_time() - started
-    return BugSearch(
-        bug.name, bug.promise, failing_seed, runs, servers, took_s, tuple(broken), spec.guided, failing_recipe
-    )
-
-
-def _runs(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> Iterator[tuple[int, RunRecipe, SimulatedRun]]:
-    """The runs of the seeds, each with its seed.  Searches of the different sizes take turns, run by run."""
-    remaining = iter(seeds)
-    while group := list(itertools.islice(remaining, len(sizes))):
-        active = {seed: spec._replace(servers=sizes[seed % len(sizes)]).runs(seed) for seed in group}
-        while active:
-            for seed, runs in list(active.items()):
-                if (item := next(runs, None)) is None:
-                    del active[seed]
-                else:
-                    yield seed, *item
+    return BugSearch(bug.name, bug.promise, failing_seed, runs, servers, took_s, tuple(broken))
 
 
 def find_all_bugs(
@@ -140,10 +108,9 @@ def find_all_bugs(
     jobs: int,
     log: Callable[[str], None],
     sizes: Sequence[int] = SIZES,
-    guided: bool | None = None,
 ) -> BugSearchResults:
-    """Search for every planted bug, on `jobs` processes. `guided` is as for `with_bug`."""
-    specs = [with_bug(spec, name, guided) for name in bugs.names()]
+    """Search for every planted bug that is not rare, on `jobs` processes."""
+    specs = [spec._replace(bug=name) for name in bugs.names() if not bugs.info(name).rare]
     budgets_s = {spec.bug: budget_of(spec) for spec in specs}
     with _workers(jobs) as executor, working(f"{plural(len(specs), 'bug')} to go") as work:
         futures = [executor.submit(find_bug, spec, seeds, sizes) for spec in specs]
@@ -161,12 +128,6 @@ def _longest_s(budgets_s: Collection[float], jobs: int) -> float:
     """An upper bound on the time that `jobs` processes need for searches with these budgets, each on a core."""
     longest_s = max(budgets_s, default=0.0)
     return longest_s + (sum(budgets_s) - longest_s) / jobs
-
-
-def find_bug_in_worker(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> BugSearch:
-    """`find_bug` in a worker process, which can use the compiled modules."""
-    with _workers(1) as executor:
-        return signals.result(executor.submit(find_bug, spec, seeds, sizes))
 
 
 @contextlib.contextmanager

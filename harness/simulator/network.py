@@ -232,7 +232,6 @@ class Network:
         """Drop a connection whose data has been unacknowledged for too long (rule 3)."""
         link = pipe.link
         if pipe.since == since and not link.dead and (pipe.stalled or pipe.loses_acks()):
-            self.world.reached("unacknowledged-too-long")
             self.kill(link, silently=True)
             self.lose(pipe, "Connection timed out")
 
@@ -386,7 +385,6 @@ class Network:
         for pipe in list(process.pipes):
             intact = rng.random() < 0.5
             if not intact and pipe.queue:
-                self.world.reached("cut-in-the-middle")
                 for _ in range(rng.randint(1, len(pipe.queue))):
                     pipe.queue.pop()
             self.close(pipe, FIN if intact else RESET)
@@ -428,7 +426,6 @@ class Network:
         link = self._noise.choice(list(self._links))
         ends = [link.dialer, link.acceptor]
         if self._noise.random() < self._parameters.half_open:
-            self.world.reached("half-open")
             ends = self._noise.choice(([link.dialer], [link.acceptor], []))
         self.kill(link, silently=True)
         for end in ends:

@@ -77,7 +77,7 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     triggers: float = 0.0
     """The probability that a fault of one server waits for an event, when a schedule is drawn."""
     branches: tuple[Branch, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The points at which the run is reseeded, in time order. Seeds draw none; searches add them."""
+    """The points at which the run is reseeded, in time order. Seeds draw none; only recorded cases have them."""
 
 
 def pace(tick_ms: int) -> float:

@@ -9,10 +9,10 @@ The rule: everything in a `SimulatedRun` is a function of the arguments, byte fo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -25,7 +25,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
-from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters, paced, simulated_kinds
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, paced, simulated_kinds
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import TooManySteps, World
@@ -40,17 +40,6 @@ from onethrone.node.protocol.server import Server
 
 START_S, READ_S = 30.0, 30.0
 """Maximum simulated seconds for the first election, and for the final reads."""
-
-
-Watch = Callable[[World, str, str, Any], None]
-"""Is called with the world, the host, `f` and the value of each report.  It must change nothing."""
-
-
-class Fork(NamedTuple):
-    """Reseeds a run at `at` (nanoseconds) with the seed that `next_seed` returns then."""
-
-    at: int
-    next_seed: Callable[[], int]
 
 
 class _Quiet:
@@ -70,8 +59,6 @@ def simulate(
     parameters: SimulationParameters | None = None,
     save_to: Path | None = None,
     server_class: type[Server] | None = None,
-    fork: Fork | None = None,
-    watch: Watch | None = None,
 ) -> SimulatedRun:
     """Simulate one run, and judge it.
 
@@ -84,8 +71,6 @@ def simulate(
         parameters: How hostile the environment is. Default: drawn from the seed.
         save_to: An empty folder, which becomes an ordinary run folder.
         server_class: Runs instead of the correct server or the planted bug.
-        fork: One more branch, whose seed is chosen when the run gets there.
-        watch: Receives every event that a host reports.
 
     Raises:
         KeyError: No planted bug has that name.
@@ -100,7 +85,7 @@ def simulate(
     is_drawn = schedule is None
     schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
-    result = _Simulation(seed, value, schedule, parameters, settings, server_class, watch).run(fork, save_to)
+    result = _Simulation(seed, value, schedule, parameters, settings, server_class).run(save_to)
     if is_drawn and result.valid is True and not result.verdict.failovers and _has_default_kinds(seed, parameters):
         # Stated only where it decides the verdict, so that other runs repeat byte for byte from their schedules.
         result.ops[0].value["default_faults"] = True
@@ -197,9 +182,8 @@ class _Simulation:
         parameters: SimulationParameters,
         settings: SimulatorSettings,
         server_class: type[Server],
-        watch: Watch | None,
     ) -> None:
-        self.seed, self.value, self.schedule, self.settings, self.watch = seed, value, schedule, settings, watch
+        self.seed, self.value, self.schedule, self.settings = seed, value, schedule, settings
         self.parameters = parameters
         parameters = paced(parameters, settings.tick_ms)
         ensemble = value["ensemble"]
@@ -236,10 +220,11 @@ class _Simulation:
         self.waiting = True
         """Whether the run is still waiting for its first leader."""
 
-    def run(self, fork: Fork | None, save_to: Path | None) -> SimulatedRun:
+    def run(self, save_to: Path | None) -> SimulatedRun:
         """Execute the run, and judge it.  The servers' logs go to `save_to`."""
         world = self.world
-        self.branch(self.parameters.branches or (), fork)
+        for branch in self.parameters.branches or ():  # first, so that each precedes all other events of its time
+            world.at(branch.at, self.reseed, branch.seed)
         if save_to is not None:
             world.open_logs(save_to)
         try:
@@ -256,20 +241,11 @@ class _Simulation:
             schedule=self.nemesis.recorded(),
             verdict=judge(self.record.ops, save_to),
             ops=self.record.ops,
-            reached=world.coverage,
             failures=world.failures,
             seconds=world.now / SECOND,
             messages=world.network.messages,
             steps=world.steps,
         )
-
-    def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
-        """Schedule the branches. This must come first, so that each precedes all other events of its time."""
-        assert not self.world.event_queue.added
-        for branch in branches:
-            self.world.at(branch.at, self.reseed, branch.seed)
-        if fork is not None:
-            self.world.at(fork.at, lambda: self.reseed(fork.next_seed()))
 
     def reseed(self, seed: int) -> None:
         self.world.reseed(seed)
@@ -280,8 +256,6 @@ class _Simulation:
         now = self.world.now
         self.observer.report(host, f, value, controller_ns=now, host_time=now, error_ns=0)
         self.nemesis.reported(host, f, value)
-        if self.watch is not None:
-            self.watch(self.world, host, f, value)
         if self.waiting and f == "state" and self.observer.converged(self.names):
             self.waiting = False
 

@@ -62,8 +62,6 @@ class SimulatedRun:
     settings: SimulatorSettings
     """The effective settings, including the observers that the seed chose."""
     ops: list[Op] = field(repr=False)
-    reached: dict[str, int]
-    """How often each coverage point was reached."""
     failures: list[str]
     """Cores that raised, and disks that did not load."""
     seconds: float

@@ -97,12 +97,7 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
     If `repeat` is "times", the times that the run recorded replace the conditions of its faults.
     """
     file = written_schedule.file_of(path)
-    try:
-        schedule = written_schedule.load(file)
-    except UsageError as error:
-        replayable = any(file.parent.glob("*/journal.jsonl"))  # such as a run of `explore --servers 2`
-        remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
-        raise UsageError(error.message, remedy=remedy if replayable else "") from None
+    schedule = written_schedule.load(file)
     if repeat == "times":
         schedule = by_times(schedule, written_schedule.name_of(file))
     source = _read_folder(file.parent, schedule)

@@ -12,9 +12,6 @@ run is a function of its seed, so a failing one is simply run again here to save
 4.  Invalid beats unknown beats valid.  A run in which a server failed is unknown at best, as in a campaign.
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
-6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
-    A worker sends the search back every `SLICE_S`, and it is submitted again.  So its runs count as they are made, and
-    a search that the time limit or Ctrl-C cuts short ends as the worst of its runs so far.
 
 Example: `Sweep(SweepSpec(), range(1000), jobs=2).run()` is a thousand chaotic minutes, judged.
 """
@@ -24,7 +21,6 @@ from __future__ import annotations
 import itertools
 import math
 import multiprocessing
-import pickle
 import signal
 import time
 import traceback
@@ -40,8 +36,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness.common import signals
-from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.guided import search as guided
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.worker import make_processes
 from onethrone.nemesis.schedule import Schedule
@@ -50,8 +45,6 @@ BATCH = 8
 """Seeds per batch: enough to make the cost of submitting it small."""
 BATCHES_WAITING = 2
 """Batches queued for each worker besides its current one, so that it never idles."""
-SLICE_S = 2.0
-"""Seconds that a worker spends on a guided search before it sends it back."""
 TRIES = 3
 """Maximum number of times that a seed, run alone, may kill its worker before it is abandoned."""
 LISTED_MAX = 100
@@ -74,15 +67,9 @@ class SweepSpec(NamedTuple):
     schedule: Schedule | None = None
     bug: str = ""
     settings: SimulatorSettings = SimulatorSettings()
-    guided: bool = False
 
     def recipe(self, seed: int) -> RunRecipe:
         return RunRecipe(seed, self.servers, self.schedule, self.bug, self.settings)
-
-    def runs(self, seed: int) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
-        """The one run of a seed, or those of its guided search."""
-        recipe = self.recipe(seed)
-        yield from guided.runs(recipe) if self.guided else [(recipe, recipe.run())]
 
 
 class SeedResult(NamedTuple):
@@ -98,20 +85,10 @@ class SeedResult(NamedTuple):
     messages: int
     failures: tuple[str, ...]
     """Cores that raised, disks that did not load, or the simulator's own failure."""
-    runs: int = 1
-    recipe: RunRecipe | None = None
-    """For a guided search that is not valid: the inputs of the run that decided it."""
     codes: tuple[str, ...] = ()
     """The distinct codes of its violations."""
     longest: LongestTimes = LongestTimes()
     failovers: int = 0
-
-
-class PausedSearch(NamedTuple):
-    """A guided search between two slices: its result so far, and its pickled state, which only workers read."""
-
-    so_far: SeedResult
-    state: bytes
 
 
 class Batch(NamedTuple):
@@ -121,33 +98,24 @@ class Batch(NamedTuple):
     seeds: tuple[int, ...]
     canary: bool = False
     deaths: int = 0
-    paused: PausedSearch | None = None
-    """The state of a guided batch's search, once it has started."""
 
 
 class BatchResult(NamedTuple):
     results: tuple[SeedResult, ...]
-    reached: dict[str, int]
     took_s: float
-    paused: PausedSearch | None = None
 
 
 def run_batch(batch: Batch) -> BatchResult:
     """Run the seeds of a batch. This is the task that a worker executes."""
     started = time.process_time()
-    reached: Counter[str] = Counter()
-    results, paused = [], None
+    results = []
     for seed in batch.seeds:
         try:
-            outcome = _run_seed(batch, seed, reached)
-            if isinstance(outcome, PausedSearch):
-                paused = outcome
-            else:
-                results.append(outcome)
+            results.append(_run_seed(batch.spec, seed))
         except Exception:  # noqa: BLE001 - a defect of the simulator must name its seed, and lose no other
             text = traceback.format_exc()
             results.append(SeedResult(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
-    return BatchResult(tuple(results), dict(reached), time.process_time() - started, paused)
+    return BatchResult(tuple(results), time.process_time() - started)
 
 
 def classify(run: SimulatedRun) -> tuple[Valid, str]:
@@ -159,35 +127,21 @@ def classify(run: SimulatedRun) -> tuple[Valid, str]:
     return True, ""
 
 
-def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | PausedSearch:
-    """Run a seed. Its result is that of its first invalid run, or else of its first unknown one."""
-    spec, until = batch.spec, time.monotonic() + SLICE_S
-    worst = SeedResult(seed, True, (), "", 0.0, 0, (), runs=0)
-    if batch.paused is not None:
-        worst, runs = batch.paused.so_far, pickle.loads(batch.paused.state)
-    else:
-        runs = guided.GuidedSearch(spec.recipe(seed)) if spec.guided else spec.runs(seed)
-    for recipe, run in runs:
-        reached.update(run.reached)
-        worst = worst._replace(
-            runs=worst.runs + 1,
-            seconds=worst.seconds + run.seconds,
-            messages=worst.messages + run.messages,
-            longest=worst.longest | run.verdict.longest,
-            failovers=worst.failovers + (run.verdict.failovers or 0),
-        )
-        valid, reason = classify(run)
-        if combine((worst.valid, valid)) != worst.valid:
-            worst = worst._replace(
-                valid=valid, broken=tuple(run.broken), summary=reason, failures=tuple(run.failures[:3])
-            )
-            codes = tuple(dict.fromkeys(violation.code for violation in run.verdict.violations))
-            worst = worst._replace(recipe=recipe if spec.guided else None, codes=codes)
-        if valid is False:
-            break
-        if spec.guided and time.monotonic() >= until:
-            return PausedSearch(worst, pickle.dumps(runs))
-    return worst
+def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
+    run = spec.recipe(seed).run()
+    valid, reason = classify(run)
+    return SeedResult(
+        seed,
+        valid,
+        tuple(run.broken),
+        reason,
+        run.seconds,
+        run.messages,
+        failures=tuple(run.failures[:3]),
+        codes=tuple(dict.fromkeys(violation.code for violation in run.verdict.violations)),
+        longest=run.verdict.longest,
+        failovers=run.verdict.failovers or 0,
+    )
 
 
 @dataclass
@@ -201,11 +155,6 @@ class SweepTally:
     """Promise to the number of runs that broke it."""
     codes: Counter[str] = field(default_factory=Counter)
     """Code to the number of runs with such a violation."""
-    reached: Counter[str] = field(default_factory=Counter)
-    simulations: int = 0
-    """Runs of all seeds; a guided search has many."""
-    searching: list[SeedResult] = field(default_factory=list)
-    """The results so far of unfinished guided searches. No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
     failovers: int = 0
@@ -237,10 +186,8 @@ class SweepTally:
             self.canary_runs += len(done.results)
             self.canary_found += sum(result.valid is False for result in done.results)
             return
-        self.reached.update(done.reached)
         for result in done.results:
             self.counts[result.valid] += 1
-            self.simulations += result.runs
             self.seconds += result.seconds
             self.messages += result.messages
             self.failovers += result.failovers
@@ -277,7 +224,6 @@ class Sweep:
         self._scheduler = scheduler
         self._watch = watch
         self._retries: deque[Batch] = deque()
-        self._paused: deque[Batch] = deque()
         self._in_flight: dict[Future[BatchResult], Batch] = {}
         self._fresh = self._batches()
 
@@ -303,7 +249,6 @@ class Sweep:
                         pool.check()
                         last_result_at = time.monotonic()
                     tally.wall_s = time.monotonic() - started
-                    tally.searching = [so_far for batch, so_far in self._unfinished() if not batch.canary]
                     self._watch(tally)
         except KeyboardInterrupt:
             tally.problems.append("it was interrupted")
@@ -313,15 +258,11 @@ class Sweep:
         finally:
             pool.close()
             tally.wall_s = time.monotonic() - started
-        self._finish()
+        self._check_canary()
         return tally
 
-    def _finish(self) -> None:
-        """Count the unfinished guided searches, and check the canary."""
+    def _check_canary(self) -> None:
         tally = self.tally
-        for batch, so_far in self._unfinished():
-            tally.add(batch, BatchResult((so_far,), {}, 0.0))
-        tally.searching = []
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = plural(tally.canary_runs, "run")
             tally.problems.append(
@@ -332,32 +273,24 @@ class Sweep:
 
     def _batches(self) -> Iterator[Batch]:
         """The batches of the sweep, with the canary's among them."""
-        canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY, guided=self._spec.guided)
-        size = 1 if self._spec.guided else BATCH
+        canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY)
         for number in itertools.count():
-            seeds = tuple(itertools.islice(self._seeds, size if number >= self._workers else 1))
+            seeds = tuple(itertools.islice(self._seeds, BATCH if number >= self._workers else 1))
             if not seeds:
                 return
             if not self._spec.bug and (number < CANARY_FIRST or number % (CANARY_EVERY // BATCH) == 0):
                 yield Batch(canary, seeds[:1], canary=True)
             yield Batch(self._spec, seeds)
 
-    def _unfinished(self) -> list[tuple[Batch, SeedResult]]:
-        """The unfinished guided searches, with their results so far."""
-        batches = (*self._paused, *self._retries, *self._in_flight.values())
-        return [(batch, batch.paused.so_far) for batch in batches if batch.paused is not None]
-
     def _submit(self, executor: Executor, time_is_up: bool) -> bool:
         """Keep the workers busy. Return False when no batch is left to submit."""
-        waiting = 0 if self._spec.guided else BATCHES_WAITING  # a search takes seconds, and would outlast `until_s`
         while True:
             suspect = bool(self._retries) and self._retries[0].deaths >= 2
-            if len(self._in_flight) >= (1 if suspect or self._suspect_in_flight() else self._workers * (1 + waiting)):
+            room = 1 if suspect or self._suspect_in_flight() else self._workers * (1 + BATCHES_WAITING)
+            if len(self._in_flight) >= room:
                 return True
             if self._retries:
                 batch = self._retries.popleft()
-            elif self._paused and not time_is_up:
-                batch = self._paused.popleft()
             else:
                 fresh = None if time_is_up else next(self._fresh, None)
                 if fresh is None:
@@ -388,8 +321,6 @@ class Sweep:
             self._retry(batch)  # Dask tried the batch on several workers, and each died
             return False
         self.tally.add(batch, done)
-        if done.paused is not None:
-            self._paused.append(batch._replace(deaths=0, paused=done.paused))
         return False
 
     def _retry(self, batch: Batch) -> None:
@@ -400,9 +331,7 @@ class Sweep:
             self._retries.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
         elif batch.deaths > 2 + TRIES:
             text = f"its worker died {TRIES} times"
-            self.tally.add(
-                batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), {}, 0.0)
-            )
+            self.tally.add(batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), 0.0))
         else:
             self._retries.append(batch)
 

@@ -266,8 +266,6 @@ class Topology:
     def __init__(self, hosts: dict[str, SimulatedHost], pace: float) -> None:
         self.now = 0
         self.event_queue = EventQueue()
-        self.coverage: dict[str, int] = {}
-        """How often each coverage point was reached."""
         self.hosts = hosts
         self.at_address = {host.address: name for name, host in hosts.items()}
         self.pace = pace
@@ -277,10 +275,6 @@ class Topology:
     def at(self, when: int, callback: Callable[..., None], *arguments: Any) -> None:
         """Schedule a call of `callback` with these arguments."""
         self.event_queue.add(Call(when, callback, arguments))
-
-    def reached(self, point: str) -> None:
-        """Count a coverage point (`harness.simulator.coverage_points`)."""
-        self.coverage[point] = self.coverage.get(point, 0) + 1
 
     def notify(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
         """Give the process an event: now, or as soon as it runs again."""

@@ -139,8 +139,6 @@ class World(Topology):
             self.failures.append(f"{host.name}: {error}")
             self.emit(host, "stopped", {"how": "exit", "code": 254, "reason": str(error)})
             return
-        if durable.current_epoch != host.disk.epochs["currentEpoch"]:
-            self.reached("epoch-behind-its-log-repaired")
         host.disk = Disk(durable)
         process = host.process = SimulatedProcess(host, self.server_class(host.config, durable))
         process.last = now = host.clock.read(self.now)
@@ -175,12 +173,8 @@ class World(Topology):
         process.alive = False
         process.wakes.clear()
         host.process = None
-        if process.busy is not None:
-            if self.random.random() < 0.5:
-                host.write(self.now, process.busy[0])  # the write reached the disk before the crash
-                self.reached("write-kept-in-a-crash")
-            else:
-                self.reached("write-lost-in-a-crash")
+        if process.busy is not None and self.random.random() < 0.5:
+            host.write(self.now, process.busy[0])  # the write reached the disk before the crash
         self.stopped_serving(process)
         self.network.abandon(process, self.random)
         if host.loses_power:
@@ -284,7 +278,6 @@ class World(Topology):
         for index, effect in enumerate(effects):
             if crashing:
                 if process.effects_until_crash == 0:
-                    self.reached("died-between-two-effects")
                     self.kill(process)
                     return
                 process.effects_until_crash -= 1
@@ -300,9 +293,7 @@ class World(Topology):
                 return
 
     def _perform_other(self, process: SimulatedProcess, effect: Effect) -> None:
-        if isinstance(effect, Reached):
-            self.reached(effect.point)
-        elif isinstance(effect, Reply):
+        if isinstance(effect, Reply):
             self.reply(process, effect)
         elif isinstance(effect, Report):
             self.emit(process.host, "state", effect.op_value)
@@ -321,7 +312,6 @@ class World(Topology):
         """Start a disk write. Return whether the process can continue with the `rest` of its effects right away."""
         host = process.host
         if process.crash_at_write == "before":
-            self.reached("write-lost-in-a-crash")
             self.kill(process)
             return False
         if host.unwritable:
@@ -336,7 +326,6 @@ class World(Topology):
             return False
         host.write(self.now, effect)
         if process.crash_at_write:
-            self.reached("write-kept-in-a-crash")
             self.kill(process)
             return False
         return True
@@ -358,7 +347,6 @@ class World(Topology):
         process.host.write(self.now, effect)
         process.busy = None
         if process.crash_at_write:
-            self.reached("write-kept-in-a-crash")
             self.kill(process)
             return
         process.rest = rest

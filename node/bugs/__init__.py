@@ -5,7 +5,7 @@
 A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
 issues or papers that the bug is known from, and `PROMISE`, the promise that it must break.  The docstring says in
 its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
-flags a bug that only guided search found at first: random seeds need many hundreds of runs for it, or thousands.
+flags a bug that takes many hundreds of seeds, or thousands.
 """
 
 from __future__ import annotations

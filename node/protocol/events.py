@@ -245,7 +245,7 @@ class Log(Value):
 
 
 class Reached(Value):
-    """The core reached a coverage point: a rare branch of the protocol.  Only simulations and tests use it."""
+    """The core reached a coverage point: a rare branch of the protocol.  Tests and `replay --step` show it."""
 
     _fields = ("point",)
     __slots__ = _fields

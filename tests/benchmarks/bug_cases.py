@@ -24,7 +24,7 @@ from onethrone.harness.shrink import case_file as cases
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.run import smallest
 from onethrone.harness.shrink.search import Case, size
-from onethrone.harness.simulator.bug_search import find_bug, with_bug
+from onethrone.harness.simulator.bug_search import find_bug
 from onethrone.harness.simulator.source_run import SourceRun
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
@@ -36,11 +36,11 @@ RUNS_MAX = 130
 
 def find_and_save(name: str, folder: Path, log: Callable[[str], None]) -> bool:
     """Find the bug, shrink it, and save the case unless the saved one is smaller. False if it was not found."""
-    search = find_bug(with_bug(SweepSpec(), name), itertools.count())
-    if search.recipe is None:
+    search = find_bug(SweepSpec(bug=name), itertools.count())
+    if search.seed is None:
         log(f"{name}: NOT FOUND in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core")
         return False
-    run = search.recipe.run()
+    run = SweepSpec(search.servers, bug=name).recipe(search.seed).run()
     source = SourceRun(
         run.schedule, run.seed, run.servers, bug=name, broken=(search.promise,), parameters=run.parameters
     )

@@ -73,9 +73,9 @@ def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
 
 @pytest.mark.slow
 def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:
-    summary = output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30 --no-explain", code=1)
+    summary = output_of(copy, "simulate --seed 1 --servers 3 --time-limit 30", code=1)
     assert re.search(r"Invalid: .* led in .*epoch", summary)
-    command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --no-explain --out small --json"
+    command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["promise"] == "few-epochs"
     assert " led in epoch" in (copy / "small/story.txt").read_text()
 

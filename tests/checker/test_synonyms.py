@@ -31,11 +31,9 @@ def json_of(*argv: str) -> Any:
 
 
 def test_options_promises_and_bugs_on_the_command_line(tmp_path: Path) -> None:
-    explored = json_of("explore", "--servers", "2", "--terms", "1", "--jobs", "1", "--results", str(tmp_path))
-    assert explored["bounds"]["epochs"] == 1
 
     run = onethrone.simulate(seed=1, servers=3, bug="forgets-term", results=tmp_path)
-    quickly = ("--runs", "2", "--jobs", "1", "--no-explain", "--out", str(tmp_path / "small"))
+    quickly = ("--runs", "2", "--jobs", "1", "--out", str(tmp_path / "small"))
     shrunk = json_of("shrink", str(run.folder), "--promise", "terms", "--bug", "forgets-term", *quickly)
     assert shrunk["promise"] == "epochs"
 

@@ -155,7 +155,6 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.common.files.temporary_folder", _unwatched_folder),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
             ("onethrone.harness.systems.nats.release._installed", lambda version: None),
-            ("onethrone.harness.cli.explore._ExplorationWatch.run", started),
             ("onethrone.harness.hosts.provision.images.Image.remove", started),
             ("onethrone.harness.hosts.provision.images.Image.size_bytes", 0),
             ("onethrone.harness.hosts.provision.images.Recipe.folder", started),

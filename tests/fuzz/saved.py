@@ -1,4 +1,4 @@
-"""Valid inputs that commands save and read again: a measurement, a bisection, an exploration, a campaign."""
+"""Valid inputs that commands save and read again: a measurement, a bisection, a campaign."""
 
 from __future__ import annotations
 
@@ -12,13 +12,10 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.experiments.failover import schedules
 from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem, Measurement
-from onethrone.harness.explore.search import Exploration
-from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.run import simulate
-from onethrone.node.protocol.server import Server
 
 RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"
@@ -33,7 +30,6 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     """Makes them in `folder`, from the folders of a run and of a campaign."""
     _measurement(folder / "failover")
     _bisection(folder / "bisect", run)
-    Exploration(StateSpace(ExplorationBounds(2, 0, 0, 1, 0), Server, "")).save(folder / "exploration")
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(campaign / name, folder / "night" / name)

@@ -114,7 +114,7 @@ def _replay(box: Box) -> list[str]:
     arguments = box.options({"--bug": ["none", "half-quorum"], "--json": None}, 1)
     if box.rng.randrange(3) == 0:
         choices: dict[str, list[str] | None] = {
-            "--step": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
+            "--step": None, "--until": ["2s", "line:9", "2.5"],
         }  # fmt: skip
         arguments += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(choices, 3)]
     return ["replay", *arguments, run_folder(box, *names)]
@@ -154,9 +154,8 @@ def _run_written_schedule(box: Box) -> list[str]:
 _SIMULATE: dict[str, list[str] | None] = {
     "--seed": ["0", "7"], "--seeds": ["0:2", "5:6"], "--until": ["1s"], "--servers": ["3", "5", "9"],
     "--observers": ["1", "0"], "--groups": ["1,2,3/4,5,6/7,8,9", "1,2,3"], "--weights": ["4=2,9=0", "1=2"],
-    "--time-limit": ["60s", "40"], "--bug": ["half-quorum", "none", "all"], "--jobs": ["1"], "--name": ["a"],
-    "--branches": ["12.5:7", "1:2,3.25:4"], "--search": ["guided", "random"],
-    "--no-explain": None, "--json": None, "--quiet": None,
+    "--time-limit": ["60s", "40"], "--bug": ["half-quorum", "none", "all"], "--jobs": ["1"],
+    "--json": None, "--quiet": None,
 }  # fmt: skip
 
 

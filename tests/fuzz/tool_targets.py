@@ -53,15 +53,6 @@ def _setting(box: Box) -> tuple[str, str]:
 # ---- measurements and searches ---------------------------------------------------------------------------------------
 
 
-def _explore(box: Box) -> list[str]:
-    choices: Options = {"--reorderings": ["0"], "--until": ["1s"], "--memory": ["4G"], **_OUTPUT}
-    if box.rng.randrange(2):
-        data = box.changed((box.corpus.saved / "exploration").read_bytes(), "bytes")
-        return ["explore", "--resume", box.write("saved", data), *box.options(choices, 1)]
-    choices |= {f"--{name}": ["2", "3"] for name in ("servers", "crashes", "partitions", "epochs", "writes")}
-    return ["explore", *box.options({**choices, "--bug": ["half-quorum"], "--resume": []}, 4)]
-
-
 def _failover(box: Box) -> list[str]:
     choices: Options = {"--rounds": ["1", "3"], "--tolerance": ["2m"], **_OUTPUT}
     choice = box.rng.randrange(6)
@@ -319,7 +310,6 @@ def _completion(box: Box) -> list[str]:
 
 
 TARGETS = {
-    "explore": Target(4, _explore, onethrone),
     "failover": Target(8, _failover, onethrone),
     "bisect": Target(6, _bisect, onethrone),
     "compare": Target(5, _compare, onethrone),

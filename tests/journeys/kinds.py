@@ -15,22 +15,11 @@ from onethrone.checker.verdict import check
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 
-QUICKLY = ("--jobs", "1", "--no-explain", "--json")
+QUICKLY = ("--jobs", "1", "--json")
 
 
 def simulated(bug: str = "forgets-epoch", code: int = 1) -> Path:
     return onethrone("simulate", "--seed", 1, "--servers", 3, "--bug", bug, *QUICKLY).expect(code).folder
-
-
-def guided() -> Path:
-    """A bug that the search's first, drawn runs miss: so the failing run has a mutated schedule."""
-    arguments = ("--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1")
-    (failing,) = onethrone("simulate", *arguments, *QUICKLY).expect(1).json["failing"]
-    return Path(failing["run"]).resolve()
-
-
-def explored() -> Path:
-    return onethrone("explore", "--bug", "half-quorum", "--json").expect(1).folder
 
 
 def shrunk() -> Path:
@@ -84,8 +73,6 @@ KINDS: dict[str, Callable[[], Path]] = {
     "own server on hosts": partial(unpack, "own-server"),
     "simulated": simulated,
     "simulated and valid": partial(simulated, "none", 0),
-    "guided": guided,
-    "explored": explored,
     "shrunk": shrunk,
     "real system": partial(unpack, "real-system"),
     "fast": partial(unpack, "fast"),

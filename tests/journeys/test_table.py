@@ -190,7 +190,6 @@ RELEASES = {"many groups": "2.12.3,2.12.4", "changed members": "0.3.7,0.3.8"}
 
 TAKE_NO_RUN = {
     "import",
-    "explore",
     "campaign",
     "failover",
     "hosts",

@@ -18,7 +18,6 @@ from operator import attrgetter
 from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
-from onethrone.harness.simulator.coverage_points import all_points
 from onethrone.node.protocol.connections import Peer, Pending
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY, ELECTION_PHASE, SYNCHRONIZATION
 from onethrone.node.protocol.events import Dial, Effect, HangUp, Log, Reached, Reply, Report, Send, SetTimer
@@ -160,7 +159,7 @@ class Ledger:
             assert effect.conn == 2 * self.dialed + 1, "we number the connections that we dial 1, 3, 5, ..."
             self.dialed += 1
         elif isinstance(effect, Reached):
-            assert effect.point in all_points()
+            assert effect.point
         elif isinstance(effect, Log):
             assert effect.level in {"INFO", "WARN", "ERROR"}
         elif isinstance(effect, Report):

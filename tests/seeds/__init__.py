@@ -1,10 +1,7 @@
 """What holds for any seed, and not only for those that tests picked: `make suite NAME=seeds`.
 
-1.  Each failing seed of a planted bug ends with its verdict and its explanation, and some go through `report`,
-    `replay` and `shrink`.  No command warns, or fails itself.
-2.  Every guided run of the correct server is valid, and its recipe is the same when it is read back from its files.
-
-Each function here is one task for a worker process.
+Each failing seed of a planted bug ends with its verdict, and some go through `report`, `replay` and `shrink`.
+No command warns, or fails itself.
 """
 
 from __future__ import annotations
@@ -14,20 +11,13 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections import Counter
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from onethrone.harness import UsageError
-from onethrone.harness.simulator import save_run
-from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.explain import STEPS_MAX
-from onethrone.harness.simulator.guided.search import GuidedSearch
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.harness.simulator.source_run import load_source_run
-from onethrone.harness.simulator.sweep import classify
 
 BUGS = (
     *("epoch-from-own-log", "forgets-epoch", "epoch-granted-again", "promise-after-answer", "votes-by-sid"),
@@ -65,7 +55,6 @@ def check_bug(bug: str, failing: int, followed: int, keep: Path) -> Outcome:
         outcome.counts.update(
             {"seeds", *(f"{violation.promise}/{violation.code}" for violation in run.verdict.violations)}
         )
-        outcome.counts.update(["too large to explain"] * (run.steps > STEPS_MAX))
         if not problems:
             shutil.rmtree(results)
     if outcome.counts["seeds"] < failing:
@@ -84,41 +73,15 @@ def _through_the_commands(run: SimulatedRun, results: Path, follow: bool) -> lis
             problems.append(f"onethrone {shlex.join(argv)}: exit {process.returncode}: {process.stderr.strip()[-500:]}")
         return process.stdout
 
-    explain = run.steps <= STEPS_MAX
-    options = ("--jobs", 1, "--results", results, "--explain" if explain else "--no-explain")
+    options = ("--jobs", 1, "--results", results)
     printed = command(1, "simulate", "--bug", run.bug, "--seed", run.seed, "--servers", run.servers, "--json", *options)
     if problems:
         return problems
     result = json.loads(printed)
-    if result["summary"] != run.verdict.summary or not result["report"] or ("explained" in result) != explain:
-        problems.append(f"{result['run']}: another verdict, no report, or no explanation")
+    if result["summary"] != run.verdict.summary or not result["report"]:
+        problems.append(f"{result['run']}: another verdict, or no report")
     if follow:
         command(0, "report", result["run"])
         command(0, "replay", result["run"])
         command(0, "shrink", result["run"], "--quiet", "--budget", "2m", *options)
     return problems
-
-
-def check_search(seed: int, runs: int, keep: Path) -> Outcome:
-    """Checks the first `runs` runs of a guided search.  Those with a problem get a folder in `keep`."""
-    outcome = Outcome(Counter(), [])
-    with tempfile.TemporaryDirectory() as scratch:
-        for number, (recipe, run) in enumerate(islice(GuidedSearch(RunRecipe(seed, servers_of(seed))), runs)):
-            outcome.counts["runs"] += 1
-            if problem := classify(run)[1] or _not_read_back(run, Path(scratch)):
-                folder = keep / f"guided-{seed}-{number}"
-                folder.mkdir(parents=True)
-                recipe.run(save_to=folder)
-                outcome.problems.append(f"{folder}: {problem}")
-    return outcome
-
-
-def _not_read_back(run: SimulatedRun, folder: Path) -> str:
-    save_run.save_recipe(run, folder)
-    try:
-        loaded = load_source_run(folder)
-    except UsageError as error:
-        return f"its recipe is refused: {error}"
-    fields = ("seed", "servers", "schedule", "bug", "settings", "parameters")
-    differing = [field for field in fields if getattr(loaded, field) != getattr(run, field)]
-    return f"its recipe is read back with another {', '.join(differing)}" if differing else ""

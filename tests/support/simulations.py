@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 

@@ -16,8 +16,8 @@ from onethrone.harness.campaign.journal import SIMULATOR, Job, JobSpec
 from onethrone.harness.campaign.outcome import JobOutcome, Signature
 from onethrone.harness.campaign.plan import PLAN, load
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from tests.support.campaigns import QUICK
 

@@ -13,7 +13,7 @@ from onethrone.harness.cli.commands import onethrone
 from tests.support.outputs import command
 
 NEED_NOTHING = {
-    *("simulate", "explore", "failover", "serve", "system init"),
+    *("simulate", "failover", "serve", "system init"),
     *("hosts down", "hosts list", "hosts images build", "hosts images list"),
 }
 ASK_FOR = {

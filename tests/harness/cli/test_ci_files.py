@@ -112,6 +112,6 @@ def test_the_api_writes_the_same_as_check() -> None:
 @pytest.mark.parametrize("seeds", [("--seed", "0"), ("--seeds", "0:1")])
 @pytest.mark.parametrize(("bug", "code", "outcome"), [("none", 0, "passed"), ("forgets-epoch", 1, "failure")])
 def test_simulate_reports_one_seed_or_many(seeds: tuple[str, str], bug: str, code: int, outcome: str) -> None:
-    assert onethrone("simulate", *seeds, "--bug", bug, "--no-explain", "--jobs", 1, *FILES) == code
+    assert onethrone("simulate", *seeds, "--bug", bug, "--jobs", 1, *FILES) == code
     assert outcomes()[VERDICT] == outcome
     assert SUMMARY.read_text().startswith("## ")

@@ -1,4 +1,4 @@
-"""Damaged measurements, bisections, explorations, nights and logs: refused or skipped, never a failure of ours."""
+"""Damaged measurements, bisections, nights and logs: refused or skipped, never a failure of ours."""
 
 from __future__ import annotations
 
@@ -54,7 +54,6 @@ def exit_code(command: str) -> object:
 @pytest.mark.parametrize(
     ("command", "forgery", "words"),
     [
-        ("explore --resume exploration", ("exploration", "harness", "harmess"), "damaged"),
         (COMPARE, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, '"valid":', '"valid":-'), "campaign.jsonl:"),

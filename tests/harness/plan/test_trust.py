@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import ast
-import hashlib
 import json
 import os
-import pickle
 import secrets
 import shutil
 import subprocess
@@ -25,13 +23,11 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.cli.commands import main
-from onethrone.harness.common import provenance
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import hints_of
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release
 from onethrone.harness.experiments.bisect.versions import Installer
 from onethrone.harness.experiments.failover.metrics import Failover
-from onethrone.harness.explore import search
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
@@ -377,19 +373,6 @@ def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command
     (folder / "failover.json").write_bytes(msgspec.json.encode(actual))
     code, output = onethrone("failover", "--resume", folder)
     assert (code, ".extra:X" in output, "reboot" in output, ran()) == (254, True, True, False), output
-
-
-def test_a_forged_exploration_is_unpickled_only_with_trust(onethrone: Command) -> None:
-    class Bomb:
-        def __reduce__(self) -> tuple[Any, ...]:
-            return exec, (PYTHON,)
-
-    body = pickle.dumps(Bomb())
-    Path("sent").write_bytes(search._header() + hashlib.sha256(body).digest() + bytes(provenance.SEAL_BYTES) + body)
-    code, output = onethrone("explore", "--resume", "sent", "--jobs", "1")
-    assert (code, "add --trust" in output, ran()) == (254, True, False), output
-    onethrone("explore", "--resume", "sent", "--jobs", "1", "--trust")
-    assert ran()
 
 
 # ---- the working directory -------------------------------------------------------------------------------------------

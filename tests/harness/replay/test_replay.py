@@ -345,10 +345,8 @@ def test_what_cannot_be_replayed_gets_a_clear_error(run: Path, tmp_path: Path) -
         ([run, "--step"], "Name one with --server"),
         ([run, "--bug", "nonsense"], "there is no such bug"),
         ([run, "--server", "n1", "--until", "soon"], "give a run time such as 12.5s"),
-        ([run, "--server", "n1", "--from", "9s", "--until", "5s"], "--from 9s comes after --until 5s"),
-        ([run, "--server", "n1", "--from", "line:9", "--until", "line:5"], "--from line:9 comes after --until line:5"),
         ([run, "--server", "n1", "--until", "-1s"], "--until '-1s': a run begins at 0 s"),
-        ([run, "--server", "n1", "--from", "line:0"], "--from 'line:0': a journal's first line is line:1"),
+        ([run, "--server", "n1", "--until", "line:0"], "--until 'line:0': a journal's first line is line:1"),
     ):
         result = command(*argv)
         assert isinstance(result.exception, UsageError), result.output
@@ -404,9 +402,8 @@ def test_stepping_ends_at_the_run_time_that_it_was_given(recorded: Path) -> None
         assert state["current_epoch"] == str(value["current_epoch"])
 
 
-def test_stepping_may_begin_later_and_shows_the_full_state_then(recorded: Path) -> None:
-    result = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step")
-    assert "line 4," not in result.output
+def test_stepping_shows_the_full_state_at_both_ends(recorded: Path) -> None:
+    result = command(recorded, "--server", "n3", "--until", "line:2", "--step")
     assert result.output.count("database.log: ") == 2  # at its first input, and at the end
 
 

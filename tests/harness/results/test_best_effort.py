@@ -17,7 +17,7 @@ from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 
 BROKEN = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
-REPORT, EXPLANATION = "onethrone.harness.report.page.build", "onethrone.harness.simulator.explain.explain"
+REPORT = "onethrone.harness.report.page.build"
 ONE = "simulate --schedule RUN"
 
 
@@ -39,21 +39,15 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("command", "target", "error", "code", "warning"),
     [
-        (ONE, EXPLANATION, StopIteration(), 1, "the failure cannot be explained: StopIteration"),
-        (ONE, EXPLANATION, OSError(28, "No space left"), 1, "the failure cannot be explained: No space left"),
-        (ONE, EXPLANATION, KeyboardInterrupt(), 1, "the explanation was interrupted"),
-        (f"{ONE} --no-explain", REPORT, KeyError("x"), 1, "the report cannot be written: KeyError"),
-        (f"{ONE} --seeds 3:4 --jobs 1", EXPLANATION, KeyError("x"), 1, "the failure cannot be explained"),
-        ("shrink RUN --runs 3 --jobs 1", EXPLANATION, KeyError("x"), 0, "the failure cannot be explained"),
-        ("shrink RUN --runs 3 --jobs 1 --no-explain", REPORT, KeyError("x"), 0, "the report cannot be written"),
+        (ONE, REPORT, KeyError("x"), 1, "the report cannot be written: KeyError"),
+        ("shrink RUN --runs 3 --jobs 1", REPORT, KeyError("x"), 0, "the report cannot be written"),
         (
-            "shrink RUN --runs 3 --jobs 1 --no-explain",
+            "shrink RUN --runs 3 --jobs 1",
             "onethrone.harness.shrink.run.story_of",
             KeyError("x"),
             0,
             "the story",
         ),
-        ("explore --bug half-quorum", REPORT, KeyError("x"), 1, "the report cannot be written"),
     ],
 )
 def test_a_command_keeps_its_verdict_and_warns(

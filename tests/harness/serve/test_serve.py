@@ -12,8 +12,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from onethrone.harness.serve.server import ResultsServer, serving
 from tests.support.paths import HISTORIES
 from tests.support.serving import LATER, get, put_run, results, server, until
@@ -274,15 +272,3 @@ def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> Non
         ]
         for _, path in links:
             assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")
-
-
-@pytest.mark.parametrize(("simulated", "media_type"), [(True, "text/html"), (False, "text/plain")])
-def test_the_passing_run_of_a_simulation_is_a_page_and_a_host_of_that_name_has_none(
-    tmp_path: Path, simulated: bool, media_type: str
-) -> None:
-    run = put_run(tmp_path, "a", "20261127T200000Z")
-    (run / ("simulated.json" if simulated else "schedule.json")).touch()
-    (run / "passing").mkdir()
-    (run / "passing" / "report.html").write_text("<p>a page")
-    with serving(tmp_path) as server:
-        assert get(server, "/r/a/20261127T200000Z/passing/report.html").headers["content-type"].startswith(media_type)

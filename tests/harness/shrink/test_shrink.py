@@ -19,10 +19,7 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import follow_up
-from onethrone.harness.campaign.journal import SIMULATOR, Job
 from onethrone.harness.cli.commands import main
-from onethrone.harness.results import explanation_file
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
@@ -80,7 +77,7 @@ def test_its_journals_replay_to_the_same_violation(shrunk: ShrinkResult, capsys:
 def test_simulate_repeats_it_from_its_folder_alone(shrunk: ShrinkResult, tmp_path: Path) -> None:
     """Its simulation parameters are not those of its seed any more."""
     rerun = subprocess.run(
-        [*ONETHRONE, "simulate", "--schedule", str(shrunk.folder), "--results", str(tmp_path), "--no-explain"],
+        [*ONETHRONE, "simulate", "--schedule", str(shrunk.folder), "--results", str(tmp_path)],
         capture_output=True,
         check=False,
     )
@@ -94,21 +91,6 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
     opening, *lines = shrunk.story.splitlines()
     assert opening.startswith(check(shrunk.folder).damage[0].text)
     assert 1 < len(lines) <= 5
-
-
-@pytest.mark.slow
-def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: ShrinkResult, tmp_path: Path) -> None:
-    argv = ["shrink", str(shrunk.folder), "--runs", "2", "--out", str(tmp_path / "small"), "--json"]
-    with (tmp_path / "out").open("wb") as out:
-        result = subprocess.run([*ONETHRONE, *argv], stdout=out, stderr=subprocess.PIPE, check=False)
-    assert result.returncode == 0, result.stderr
-    outcome = explanation_file.read(tmp_path / "small")
-    assert outcome is not None
-    assert outcome.difference is not None
-    assert outcome.difference.passing.startswith("without f")
-    logged = follow_up.result_of(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
-    assert logged["folder"] == "small"
-    assert logged["why"] == outcome.describe() != []
 
 
 def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:

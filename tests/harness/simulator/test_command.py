@@ -20,8 +20,6 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs.options import source_plan
-from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
@@ -67,26 +65,6 @@ def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_r
     assert (second / "history.jsonl").read_bytes() == (first / "history.jsonl").read_bytes()
 
 
-def test_a_branched_run_is_repeated_by_its_command_and_from_its_folder(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    argv = ("--seed", 4, "--servers", 3, "--time-limit", "40s", "--observers", 0)
-    simulate(*argv, "--branches", "2.000000001:7,5:1", "--results", tmp_path / "a", "--json")
-    repeated = shlex.split(json.loads(capsys.readouterr().out)["repeat"])[2:]
-    assert repeated[-2:] == ["--branches", "2.000000001:7,5:1"]
-    simulate(*repeated, "--results", tmp_path / "b")
-    simulate("--schedule", tmp_path / "a" / "latest", "--results", tmp_path / "c")
-    simulate(*argv, "--results", tmp_path / "unbranched")
-    of = {name: (tmp_path / name / "latest" / "history.jsonl").read_bytes() for name in ("a", "b", "c", "unbranched")}
-    assert of["a"] == of["b"] == of["c"] != of["unbranched"]
-
-
-@pytest.mark.parametrize("wrong", ["5", "5:1,4:2", "5:99999999999", "-1:2", "1e3:4"])
-def test_branches_that_are_none_are_refused(wrong: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert simulate("--seed", 4, "--branches", wrong) == 254
-    assert "--branches" in capsys.readouterr().err
-
-
 # ---- many ------------------------------------------------------------------------------------------------------------
 
 
@@ -94,7 +72,7 @@ def test_branches_that_are_none_are_refused(wrong: str, capsys: pytest.CaptureFi
 def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    argv = ("--seeds", "0:2", "--servers", 3, "--jobs", 1, "--results", tmp_path, "--quiet", "--no-explain")
+    argv = ("--seeds", "0:2", "--servers", 3, "--jobs", 1, "--results", tmp_path, "--quiet")
     assert simulate(*argv) == 0
     assert capsys.readouterr().out.startswith("Valid: 2 seeds")
     assert not list(tmp_path.rglob("history.jsonl"))
@@ -105,7 +83,7 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
     failing = [seed for seed in result["failing"] if seed["valid"] is False]
     assert failing
     assert len(list(tmp_path.rglob("history.jsonl"))) == len(result["failing"])
-    assert simulate(*shlex.split(failing[0]["repeat"])[2:], "--results", tmp_path / "again", "--no-explain") == 1
+    assert simulate(*shlex.split(failing[0]["repeat"])[2:], "--results", tmp_path / "again") == 1
     repeated = (tmp_path / "again" / "latest" / "history.jsonl").read_bytes()
     assert repeated == (Path(failing[0]["run"]) / "history.jsonl").read_bytes()
     assert result["canary"] == {"runs": 0, "found": 0}  # the bug is its own
@@ -115,12 +93,10 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
 def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again_with_an_interval(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert simulate("--seed", 5, "--bug", "half-quorum", "--results", tmp_path, "--no-explain") == 1
+    assert simulate("--seed", 5, "--bug", "half-quorum", "--results", tmp_path) == 1
     run = (tmp_path / "latest").resolve()
     capsys.readouterr()
-    code = simulate(
-        "--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet", "--no-explain"
-    )
+    code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
     broke = re.search(r"evidence broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", output)
@@ -160,7 +136,7 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert simulate("--seed", 0, "--servers", 3, "--bug", "forgets-epoch", "--no-explain") == 1
+    assert simulate("--seed", 0, "--servers", 3, "--bug", "forgets-epoch") == 1
     run = Path("results/latest").resolve().relative_to(tmp_path)
     with pytest.raises(SystemExit):
         main(["report", "results/latest"])
@@ -169,7 +145,7 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
         Path("results/latest").unlink()
         Path("results/latest").symlink_to(run.relative_to("results"))
         capsys.readouterr()
-        assert simulate("--schedule", "results/latest", *seeds, "--no-explain") == 1
+        assert simulate("--schedule", "results/latest", *seeds) == 1
         repeated = capsys.readouterr().out.splitlines()[-1].strip()
         assert repeated == f"again: onethrone simulate --seed 0 --servers 3 --schedule {run}"
 
@@ -273,7 +249,6 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
         ),
         (["--seed", "1", "--schedule", "nowhere.json"], "there is no such file or folder"),
         (["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense"),
-        (["--seed", "1", "--name", "../up"], "name '../up'"),
         (["--seed", "1", "--results", "/dev/null"], "no run can be saved there"),
     ],
 )
@@ -407,7 +382,7 @@ def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys:
     first = {"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run"}
     for tested, code in (({"system": "etcd"}, 254), ({"system": "onethrone", "bug": "forgets-epoch"}, 1)):
         (tmp_path / "history.jsonl").write_text(json.dumps(first | {"value": tested}) + "\n")
-        assert simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results") == code
+        assert simulate("--schedule", tmp_path, "--seed", 1, "--results", tmp_path / "results") == code
     assert "this run tested etcd" in capsys.readouterr().err
     assert "tested onethrone with the planted bug forgets-epoch" in str(source_plan(None, tmp_path, "lab:3")[1][0])
 
@@ -415,7 +390,7 @@ def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys:
 def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def messages_of(plan: Plan, *argv: str) -> str:
         (tmp_path / "plan.toml").write_text(plan.to_toml())
-        simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results", *argv)
+        simulate("--schedule", tmp_path, "--seed", 1, "--results", tmp_path / "results", *argv)
         return capsys.readouterr().err
 
     SHORT.save(tmp_path / "schedule.json")
@@ -425,20 +400,3 @@ def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: py
         planted, "--bug", "none"
     )
     assert "ignores [bounds]" in messages_of(Plan(hosts=LAB, bounds=BoundsPlan(convergence_s=1)))
-
-
-def test_a_run_with_two_branches_at_one_instant_is_repeated_and_branched_again(tmp_path: Path) -> None:
-    def repeated(*argv: str) -> bytes:
-        assert simulate("--schedule", tmp_path / "run", "--results", tmp_path, *argv) == 0
-        return (tmp_path / "latest" / "history.jsonl").read_bytes()
-
-    (tmp_path / "run").mkdir()
-    recipe = RunRecipe(1, 3, SHORT).branch(SECOND, 9).branch(SECOND, 2)
-    assert recipe.run(save_to=tmp_path / "run").history() == repeated()
-    assert recipe.branch(3 * SECOND, 5).run().history() == repeated("--seed", "1", "--branches", "3:5")
-
-
-def test_a_branch_after_the_end_of_the_run_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert simulate("--seed", 1, "--servers", 3, "--branches", "5:1,500:7", "--results", tmp_path) == 254
-    assert re.search(r"--branches: the run ends at \d\d\.\d+ s, before 500 s", capsys.readouterr().err)
-    assert not list(tmp_path.iterdir())

@@ -9,10 +9,8 @@ import msgspec
 import pytest
 
 from onethrone.harness.shrink import shrink
-from onethrone.harness.simulator.branching import RunRecipe, continue_from
-from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.explain import find_passing_run
 from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.faults import Fault
@@ -91,24 +89,8 @@ def test_the_command_repeats_a_saved_run_by_its_times_also_with_another_seed(
 def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
     noisy = RECIPE._replace(parameters=SimulationParameters(resets=1.5, half_open=1.0)).run()
     fixed = msgspec.structs.replace(timed(noisy.schedule), until="")
-    assert noisy.reached["half-open"] == simulate(1, schedule=fixed, parameters=noisy.parameters).reached["half-open"]
-
-
-def test_a_run_can_branch_in_the_middle_of_a_wait() -> None:
-    run = RECIPE.run()
-    at = next(op.time for op in run.ops if op.f == "partition") + SECOND // 2
-    [forked] = continue_from(RECIPE, at, [5], SimulatedRun.history)
-    assert forked == RECIPE.branch(at, 5).run().history() != run.history()
-
-
-def test_the_nearest_passing_run_keeps_the_other_faults_where_they_were() -> None:
-    run = RECIPE._replace(bug="forgets-epoch").run()
-    recipe = RECIPE._replace(bug=run.bug, schedule=run.schedule)
-    nearest = find_passing_run(recipe, run.ops, run.verdict.violations[0])
-    assert nearest is not None
-    assert nearest[1].passing == "without kill (kill)"
-    assert nearest[1].op is not None
-    assert run.ops[nearest[1].op].f == "stopped"
+    again = simulate(1, schedule=fixed, parameters=noisy.parameters)
+    assert [op.time for op in noisy.ops if op.f == "state"] == [op.time for op in again.ops if op.f == "state"]
 
 
 @pytest.mark.parametrize("bug", ["forgets-epoch", "never-steps-down"])

@@ -75,7 +75,7 @@ def kills_its_worker(batch: Batch) -> BatchResult:
     """As the real one, but for a seed that takes its process with it."""
     if KILLER in batch.seeds and not batch.canary:
         os.kill(os.getpid(), signal.SIGKILL)
-    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
+    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), 0.0)
 
 
 @pytest.mark.slow
@@ -95,14 +95,14 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
     def breaks(seed: int, **_: object) -> object:
         raise ZeroDivisionError(f"seed {seed}")
 
-    monkeypatch.setattr("onethrone.harness.simulator.branching.simulate", breaks)
+    monkeypatch.setattr("onethrone.harness.simulator.recipe.simulate", breaks)
     done = sweep.run_batch(Batch(SPEC, (1, 2)))
     assert [(result.seed, result.valid) for result in done.results] == [(1, "unknown"), (2, "unknown")]
     assert all("ZeroDivisionError" in result.failures[0] for result in done.results)
 
 
 def quick(batch: Batch) -> BatchResult:
-    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
+    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), 0.0)
 
 
 @pytest.mark.slow
@@ -165,7 +165,6 @@ def _done(*valids: Valid) -> BatchResult:
             SeedResult(seed, valid, ("epochs",) if valid is False else (), "", 60.0, 10, ())
             for seed, valid in enumerate(valids)
         ),
-        {"round-jump": 2},
         0.5,
     )
 
@@ -196,14 +195,14 @@ def test_a_trouble_makes_a_valid_campaign_unknown_and_an_invalid_one_stays_inval
 def test_the_canarys_runs_count_for_the_canary_alone() -> None:
     tally = SweepTally()
     tally.add(Batch(SPEC, (0, 1), canary=True), _done(False, True))
-    assert (tally.runs, tally.canary_runs, tally.canary_found, tally.broken, tally.reached) == (0, 2, 1, {}, {})
+    assert (tally.runs, tally.canary_runs, tally.canary_found, tally.broken) == (0, 2, 1, {})
 
 
 def test_of_many_failing_seeds_the_lowest_that_broke_a_promise_are_named() -> None:
     tally = SweepTally()
     for first in range(400, -1, -40):
         result = [SeedResult(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]
-        tally.add(Batch(SPEC, ()), BatchResult(tuple(result), {}, 0.0))
+        tally.add(Batch(SPEC, ()), BatchResult(tuple(result), 0.0))
     named = sorted(result.seed for result in tally.failing)
     assert named == list(range(0, 200, 2))
     assert tally.counts == {False: 220, "unknown": 220}

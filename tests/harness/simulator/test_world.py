@@ -126,7 +126,6 @@ def test_unacknowledged_data_on_the_election_port_ends_the_connection_after_the_
     assert not link.dead
     ensemble.run(patience)
     assert link.dead
-    assert ensemble.world.coverage["unacknowledged-too-long"] == 1
     assert any(isinstance(event, Lost) for event in ensemble.steps(since, low))
     assert not any(isinstance(event, Lost) for event in ensemble.steps(since, high))
 
@@ -198,16 +197,20 @@ def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None
 def test_background_noise_stalls_paths_and_resets_connections_and_ends_in_time() -> None:
     ensemble = Ensemble(parameters=SimulationParameters(stalls=3.0, resets=3.0, half_open=0.5))
     ensemble.settle()
+
+    def lost_since(at: int) -> bool:
+        return any(isinstance(event, Lost) for host in ensemble.world.hosts for event in ensemble.steps(at, host))
+
+    noise_at = ensemble.world.now
     ensemble.world.network.start_noise()
     ensemble.run(19)
-    assert any(path.disturbed for path in ensemble.world.network.paths.values()) or ensemble.world.coverage["half-open"]
-    assert ensemble.world.coverage["half-open"] > 0
+    assert lost_since(noise_at)
     ensemble.world.in_storm = False
     ensemble.run(5)
-    coverage, delivered_count = dict(ensemble.world.coverage), len(ensemble.delivered)
+    calm_at, delivered_count = ensemble.world.now, len(ensemble.delivered)
     assert not any(path.disturbed for path in ensemble.world.network.paths.values())
     ensemble.run(10)
-    assert ensemble.world.coverage.get("half-open") == coverage["half-open"]
+    assert not lost_since(calm_at)
     assert len(ensemble.delivered) > delivered_count
     ensemble.settle()
 
@@ -274,7 +277,6 @@ def test_a_server_doomed_to_die_after_so_many_effects_performs_just_these() -> N
     ensemble.world.perform(process, effects)
     assert not process.alive
     assert host.disk.epochs == {ACCEPTED: 7, CURRENT: 7}
-    assert ensemble.world.coverage["died-between-two-effects"] == 1
 
 
 def test_a_write_that_a_crash_interrupts_is_there_as_a_whole_or_not_at_all_and_both_happen() -> None:
