@@ -215,10 +215,9 @@ def test_simulate_shrink_and_run_the_emitted_test(user: User) -> None:
     assert "1 passed" in user.run("python", "-m", "pytest", "-q", str(test))
 
 
-def test_the_workers_of_a_campaign(user: User) -> None:
-    """A busy machine may not get far enough for a verdict."""
+def test_a_campaign_is_planned(user: User) -> None:
     (user.home / "quick.toml").write_text(QUICK)
-    user.run("onethrone", "campaign", "quick.toml", "--for", "10s", codes=(0, 2))
+    user.run("onethrone", "campaign", "quick.toml", "--dry-run")
 
 
 @pytest.mark.lab

@@ -1,4 +1,4 @@
-"""Campaigns: many runs, on hosts and in the simulator in parallel, with one report at the end.
+"""Campaigns: many runs on hosts, with one report at the end.
 
     plan               the campaign's TOML file (`plan_template` has an example)
     rotation           which target, size and fault set a worker runs next
@@ -11,7 +11,7 @@
     totals             the journal, added up
     state              the journal and its totals, kept in step; plans new jobs and limits disk use
     retention          which runs on hosts are kept
-    batch, host_run    what a child does: simulate a batch of seeds, or judge a run on hosts
+    host_run           judges a run, in a child process
     outcome, coverage  what a job leaves to be counted
     follow_up          replays and shrinks the first failure of each group
     host_shrink        which failures of real systems are run again and shrunk on hosts, and for how long
@@ -24,7 +24,7 @@
     summary_file, junit, markdown, webhook, terminal    the other outputs
     compare, compare_report    two campaigns side by side
 
-The controller stays small. Anything that reads a history, simulates or renders runs in a child process, which may hang
+The controller stays small. Anything that reads a history or renders runs in a child process, which may hang
 or die without harm.
 
 A campaign's own files (`campaign.jsonl`, `job.json`, `outcome.json`) keep the keys of version 0.1, so any later version

@@ -1,7 +1,7 @@
 """A campaign's results by system: how each one fared, and its distinct failures.
 
 A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
-settings.  Its runs on hosts, those of its twin with faster timeouts, and its simulated runs are counted separately.
+settings.  Its runs and those of its twin with faster timeouts are counted separately.
 They share their failures, which have a rate for each.
 
 The journal groups runs by their first violation.  One bug often breaks several promises in one run, in an order
@@ -28,21 +28,18 @@ from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
-from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.campaign.preference import Growth
 from onethrone.harness.campaign.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.systems.notation import FILE
 
-WHERE = {HOSTS: "on hosts", SIMULATOR: "in the simulator"}
 _WORDS = ("invalid", "unknown", "expected", "valid")
 
 
 class Rate(NamedTuple):
-    """How many of a target's runs failed, on one backend."""
+    """How many of a target's runs failed."""
 
-    backend: str
     failed: int
     runs: int
     speedup: float = 1
@@ -52,16 +49,16 @@ class Rate(NamedTuple):
 
     @property
     def noun(self) -> str:
-        return "simulated run" if self.backend == SIMULATOR else "run" if self.speedup == 1 else "fast run"
+        return "run" if self.speedup == 1 else "fast run"
 
     @property
     def phrase(self) -> str:
         """The rate as it follows "failed in"."""
-        return f"its only {self.noun}" if (self.backend, self.failed, self.runs) == (HOSTS, 1, 1) else str(self)
+        return f"its only {self.noun}" if self.failed == self.runs == 1 else str(self)
 
 
 def describe_rates(rates: Iterable[Rate]) -> str:
-    """Such as "2 of 3 runs and 40 of 812 simulated runs"."""
+    """Such as "2 of 3 runs and 40 of 812 fast runs"."""
     return join_with_and([rate.phrase for rate in rates])
 
 
@@ -124,10 +121,9 @@ class SystemFailure(NamedTuple):
 
 
 class SystemResult(NamedTuple):
-    """The runs of one target on one backend."""
+    """The runs of one target."""
 
     target: str
-    backend: str
     name: str
     """Such as "etcd 3.4.23".  It includes the planted bug, and the target if that tells two systems apart."""
     bug: str
@@ -142,11 +138,11 @@ class SystemResult(NamedTuple):
     growth: Growth | None = None
     """Of its coverage on hosts; None if no pair was counted."""
     lacks_failover: bool = False
-    """Whether it would be valid, but none of the system's runs on this backend judged a failover, at any speed."""
+    """Whether it would be valid, but none of the system's runs judged a failover, at any speed."""
 
     @property
     def rate(self) -> Rate:
-        return Rate(self.backend, self.counts.invalid, self.counts.completed, self.speedup)
+        return Rate(self.counts.invalid, self.counts.completed, self.speedup)
 
     @property
     def checked(self) -> str:
@@ -179,14 +175,12 @@ class SystemResult(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The name, and whether it was simulated or fast."""
-        return label(self.name, self.backend, self.speedup)
+        """The name, and whether it was fast."""
+        return label(self.name, self.speedup)
 
 
-def label(name: str, backend: str, speedup: float) -> str:
+def label(name: str, speedup: float) -> str:
     """What a system's row is called."""
-    if backend == SIMULATOR:
-        return f"{name}, simulated"
     return name if speedup == 1 else f"{name}, fast (timeouts / {speedup:g})"
 
 
@@ -214,7 +208,7 @@ def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
     """All targets, each together with its faster twins, which follow it."""
     originals = {target.name: target.original for target in plan.targets}
     same: dict[str, list[str]] = {}
-    for name in dict.fromkeys([*(target for _, target, _ in totals.by_target), *originals]):
+    for name in dict.fromkeys([*(target for target, _ in totals.by_target), *originals]):
         same.setdefault(originals.get(name, name), []).append(name)
     return [tuple(sorted(targets, key=original.__ne__)) for original, targets in same.items()]
 
@@ -241,15 +235,12 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
     """All distinct failures: unexpected ones first, real before planted, then by severity, then the most frequent."""
     labels, expected, distinct = names(plan, totals), expecting(plan), []
     completed = {
-        (backend, target): Rate(backend, 0, runs.completed, speedups(plan).get(target, 1) if backend == HOSTS else 1)
-        for (backend, target), runs in counts(plan, totals).items()
+        target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
     }
     for same in twins(plan, totals):
         for groups in _related([group for group in totals.groups.values() if _notable(group, same)], same):
-            keys = [(backend, target) for backend in BACKENDS for target in same if (backend, target) in completed]
-            seen = {key: [(g, g.occurrences[key]) for g in groups if key in g.occurrences] for key in keys}
-            backends = {backend for (backend, _), occurrences in seen.items() if occurrences}
-            rows = [(completed[key], seen[key]) for key in keys if key[0] in backends and completed[key].runs]
+            seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
+            rows = [(completed[target], seen[target]) for target in same if completed[target].runs]
             rates = tuple(rate._replace(failed=sum(each.runs for _, each in of_row)) for rate, of_row in rows)
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
@@ -259,7 +250,7 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
 
 
 _Seen = list[tuple[FailureGroup, Occurrences]]
-"""The runs of one target on one backend that belong to a failure, by group."""
+"""The runs of one target that belong to a failure, by group."""
 
 
 def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
@@ -287,39 +278,37 @@ def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str,
 
 
 def results(
-    plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: Collection[str]
+    plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: bool
 ) -> list[SystemResult]:
-    """A result for each target and backend: the failed ones first, in the order of `distinct`, and twins together."""
+    """A result for each target: the failed ones first, in the order of `distinct`, and twins together."""
     labels, factors = names(plan, totals), speedups(plan)
     ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
     rows = []
-    for (backend, target), runs in counts(plan, totals).items():
+    for target, runs in counts(plan, totals).items():
         bug, expected = totals.planted.get(target, ""), target in expecting(plan)
-        speedup = factors.get(target, 1) if backend == HOSTS else 1
+        speedup = factors.get(target, 1)
         if runs.invalid:
             its_failures = [failure for failure in distinct if target in failure.targets]
             word = "expected" if expected else "invalid"
-            outcome = _describe_failures(its_failures, Rate(backend, runs.invalid, runs.completed, speedup))
+            outcome = _describe_failures(its_failures, Rate(runs.invalid, runs.completed, speedup))
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
             word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
-        elif doubt := _doubt(runs, bool(bug) or expected, target in ours and backend in canary_missed):
+        elif doubt := _doubt(runs, bool(bug) or expected, target in ours and canary_missed):
             word, outcome = "unknown", doubt
         else:
             word, outcome = "valid", "No promise was broken."
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
-        untestable = totals.untestable.get(target, Untestable()) if backend == HOSTS else Untestable()
-        growth = totals.pairs[target].growth() if backend == HOSTS else None
-        rows.append(
-            SystemResult(target, backend, labels[target], bug, runs, word, outcome, untestable, speedup, growth)
-        )
+        untestable = totals.untestable.get(target, Untestable())
+        growth = totals.pairs[target].growth()
+        rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup, growth))
     rows = [_with_failovers(plan, row, rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 
 
 def _with_failovers(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
     """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
-    twins = [other.counts for other in rows if (other.name, other.backend) == (row.name, row.backend)]
+    twins = [other.counts for other in rows if other.name == row.name]
     if row.word != "valid" or not row.counts.valid or any(runs.valid > runs.without_failover for runs in twins):
         return row
     why = next(filter(None, (runs.why_no_failover for runs in twins)), "")
@@ -332,9 +321,9 @@ def _with_failovers(plan: CampaignPlan, row: SystemResult, rows: list[SystemResu
 
 def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
     def worst_of_twins(row: SystemResult) -> int:
-        return min(_WORDS.index(other.word) for other in rows if (other.name, other.backend) == (row.name, row.backend))
+        return min(_WORDS.index(other.word) for other in rows if other.name == row.name)
 
-    return sorted(rows, key=lambda row: (worst_of_twins(row), order.index(row.name), row.backend, row.speedup))
+    return sorted(rows, key=lambda row: (worst_of_twins(row), order.index(row.name), row.speedup))
 
 
 def expecting(plan: CampaignPlan) -> frozenset[str]:
@@ -342,13 +331,10 @@ def expecting(plan: CampaignPlan) -> frozenset[str]:
     return frozenset(target.name for target in plan.all_targets if target.expect == VIOLATION)
 
 
-def counts(plan: CampaignPlan, totals: Totals) -> dict[tuple[str, str], RunCounts]:
-    """By backend and target.  A target without any run is there too."""
-    sums = {(backend, name): totals.of(backend=backend, target=name) for backend, name, _ in totals.by_target}
-    for target in plan.targets:
-        if not any((backend, target.name) in sums for backend in BACKENDS):
-            sums[HOSTS if HOSTS in target.on and plan.hosts.ensembles else SIMULATOR, target.name] = RunCounts()
-    return sums
+def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
+    """By target.  A target without any run is there too."""
+    targets = [*(name for name, _ in totals.by_target), *(target.name for target in plan.targets)]
+    return {name: totals.of(name) for name in dict.fromkeys(targets)}
 
 
 def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
@@ -363,7 +349,7 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
 
 
 def _is_of(rate: Rate, row: Rate) -> bool:
-    return bool(rate.failed) and (rate.backend, rate.speedup) == (row.backend, row.speedup)
+    return bool(rate.failed) and rate.speedup == row.speedup
 
 
 def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
@@ -404,7 +390,7 @@ def _shows(group: FailureGroup, other: FailureGroup, targets: Collection[str]) -
 
 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
-    return [failure for (_, name), seen in group.occurrences.items() if name in targets for failure in seen.notable]
+    return [failure for name, seen in group.occurrences.items() if name in targets for failure in seen.notable]
 
 
 def _worst_code(failure: Failure) -> str:

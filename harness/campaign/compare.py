@@ -2,7 +2,7 @@
 
 The rules:
 
-1.  Everything is compared system by system, and backend by backend. Targets are the same system if their
+1.  Everything is compared system by system. Targets are the same system if their
     program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
     counts by its name, wherever it is. Where a plan has
     several such targets, their names must match too. A failure is the same if its code is. Versions before 0.3 had no
@@ -13,10 +13,10 @@ The rules:
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
     or its p-value is below `ALPHA`, which all failures share. One bug breaks promises in several ways, some of them
     rarely: a campaign that happens to show one more of them says nothing about the code.
-5.  Times without a leader are compared for each kind of fault, on each backend, with the rank test and the rules of
+5.  Times without a leader are compared for each kind of fault, with the rank test and the rules of
     `harness.experiments.failover.baseline`.
 6.  The later campaign is worse if a failure or a time is. It is unknown if it could not have shown that: it missed its
-    canary, made no runs of a system or backend of the earlier one, or left out a kind of fault.
+    canary, made no runs of a system of the earlier one, or left out a kind of fault.
 """
 
 from __future__ import annotations
@@ -38,7 +38,6 @@ from onethrone.harness.campaign import results
 from onethrone.harness.campaign.by_system import Rate, SystemResult, damage, label
 from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.figures import describe_after
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.totals import quantity
@@ -73,7 +72,6 @@ class ElectionTimeChange(msgspec.Struct, frozen=True):
     """Times without a leader after one kind of fault."""
 
     system: str
-    backend: str
     after: str
     before_ms: float
     """Medians."""
@@ -99,11 +97,10 @@ class CoverageSummary(msgspec.Struct, frozen=True):
 
 
 class SystemChange(msgspec.Struct, frozen=True):
-    """One system on one backend, in both campaigns."""
+    """One system, in both campaigns."""
 
     name: str
     """With both versions, if they differ."""
-    backend: str
     result: Literal["worse", "unknown", "better", "same"]
     outcome: str
     """What changed, in sentences."""
@@ -142,11 +139,10 @@ class _Key(NamedTuple):
     bug: str
     is_fast: bool
     target: str
-    backend: str
 
 
 class _Side(msgspec.Struct):
-    """One system on one backend, in one campaign."""
+    """One system, in one campaign."""
 
     name: str = ""
     runs: int = 0
@@ -172,7 +168,7 @@ class _Campaign:
             for target in self.plan.all_targets
             if target in self.plan.targets or totals.of(target=target.name).runs
         }
-        for _, target, _ in totals.by_target:
+        for target, _ in totals.by_target:
             if target not in self.programs:
                 message = f"the campaign ran the target {target!r}, which this plan does not have"
                 raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
@@ -183,22 +179,22 @@ class _Campaign:
         for system in self.verdict.systems:
             program = self.programs[system.target]
             if system.counts.valid or system.counts.invalid:
-                key = _Key(*program, system.target if program in ambiguous else "", system.backend)
+                key = _Key(*program, system.target if program in ambiguous else "")
                 sides[key] = self._side(system, by_code)
         return sides
 
     def _side(self, system: SystemResult, by_code: bool) -> _Side:
         counts, expected = system.counts, system.target in self.verdict.expected
-        covered = self._results.outcomes.of(system.backend, system.target).coverage
+        covered = self._results.outcomes.of(system.target).coverage
         side = _Side(
-            label(system.name, HOSTS, system.speedup),
+            label(system.name, system.speedup),
             counts.valid + counts.invalid,
             counts.invalid,
             expected,
             covered,
         )
         for group in self.verdict.groups:
-            if seen := group.occurrences.get((system.backend, system.target)):
+            if seen := group.occurrences.get(system.target):
                 signature = group.failure.signature
                 code = signature.code if by_code else legacy_name(signature.promise)
                 first, runs = side.failures.get(code, (seen.notable[0], 0))
@@ -215,9 +211,9 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
     failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
     alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
-    had_failed = {key[:-1] for key, side in earlier.items() if side.failures}  # on either backend
+    had_failed = {key for key, side in earlier.items() if side.failures}
     systems = [
-        _system(key, *pair, failure_alpha if key[:-1] in had_failed else math.inf, alpha) for key, pair in pairs.items()
+        _system(key, *pair, failure_alpha if key in had_failed else math.inf, alpha) for key, pair in pairs.items()
     ]
     systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
     doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]
@@ -246,7 +242,6 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     name = (
         f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
     )
-    name += ", simulated" if key.backend == SIMULATOR else ""
     failures = [_failure(key, code, old, new, failure_alpha) for code in new.failures | old.failures]
     times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
     doubts = []
@@ -266,7 +261,7 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
         unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
     outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
-    return SystemChange(name, key.backend, result, outcome, doubts, failures, times, coverage)
+    return SystemChange(name, result, outcome, doubts, failures, times, coverage)
 
 
 def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
@@ -334,7 +329,7 @@ def _persists(failure: FailureChange) -> bool:
 
 def _still_fails(system: SystemChange) -> str:
     later = system.coverage[1]
-    return f"{system.name} still fails, in {Rate(system.backend, later.failed, later.runs).phrase}"
+    return f"{system.name} still fails, in {Rate(later.failed, later.runs).phrase}"
 
 
 def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
@@ -361,7 +356,7 @@ def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float)
     old, new = old_side.covered.elections[after], new_side.covered.elections[after]
     p_value, result = judge(_sample(new), _sample(old), alpha)
     medians = (old.quantile(0.5), new.quantile(0.5))
-    return ElectionTimeChange(key.system, key.backend, after, *medians, old.count, new.count, p_value, result)
+    return ElectionTimeChange(key.system, after, *medians, old.count, new.count, p_value, result)
 
 
 def _sample(histogram: Histogram) -> dict[float, int]:

@@ -1,15 +1,14 @@
 """The controller of a campaign: assigns jobs, stops children that hang, counts results, and watches the disk.
 
-A *worker* runs one job at a time: each ensemble of hosts is a worker, and so is each simulator process. An ensemble
+A *worker* runs one job at a time: each ensemble of hosts is a worker. An ensemble
 that is made on this machine is many workers, of which as many work as there is room for (`harness.series.pool`). The
 controller polls every worker a few times a second. It never blocks, and keeps no history or outcome after counting it.
 
 With a Dask cluster, each run that one of its machines has room for is a worker too (`harness.campaign.remote`).
 
 A run on hosts takes two children: the run itself (a `RunProcess`), and then its judge, which also handles a run that
-hung or was killed. A batch of seeds is one child, which resumes when it is restarted. The follow-ups of a failure
-(replay, shrink) run on the simulator's workers, before their next batch. A failure of a real system is shrunk by the
-ensemble that found it, before its next run (`harness.campaign.host_shrink`).
+hung or was killed. A failure of our own server is replayed and shrunk in the simulator, by one more worker.
+A failure of a real system is shrunk by the ensemble that found it, before its next run (`host_shrink`).
 
 The rules:
 
@@ -44,9 +43,8 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.batch import abandon
 from onethrone.harness.campaign.host_run import run_folder
-from onethrone.harness.campaign.journal import SEEDS, SIMULATOR, SPEC, Job, JobSpec
+from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.launcher import BACKOFF_S, JUDGE_OUT, Launcher, backoff_s
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, local_ensembles, run_lengths_s, run_plan, spec_of
@@ -75,7 +73,7 @@ OVERTIME_S = 900.0
 REPORT_S = 300.0
 """Deadline for writing the report."""
 TRIES = 3
-"""Maximum number of times that a batch is started without finishing a seed, or a judge without a result."""
+"""Maximum number of times that a judge is started without a result."""
 LOSSES_MAX = 3
 """A job that was lost this often stays on this machine, since it may be what ruins the others."""
 
@@ -85,7 +83,7 @@ class EnsembleState:
     """What the workers of one ensemble share."""
 
     took_s: dict[str, float] = field(default_factory=dict)
-    """By target, how long its last run or batch took here."""
+    """By target, how long its last run took here."""
     shrinking_s: float = 0.0
     """The time that all shrinks on these hosts took in this session."""
     out_of_time: bool = False
@@ -100,8 +98,6 @@ class Worker:
     """Runs one job at a time."""
 
     name: str
-    kind: str
-    """Its jobs: "hosts", "simulate", or "follow" (only follow-ups, in a plan that simulates nothing)."""
     shared: EnsembleState = field(default_factory=EnsembleState)
     pool: Pool | None = None
     """The room that it shares with others, if its hosts are made on this machine."""
@@ -114,16 +110,18 @@ class Worker:
     budget_s: float = 0.0
     """The time that its present shrink on hosts may take."""
     tries: int = 0
-    progress_bytes: int = -1
-    """Size of `seeds.jsonl` when its batch was last started."""
+
+    @property
+    def has_hosts(self) -> bool:
+        return self.name != SIMULATOR
 
     def takes_runs(self, now: float) -> bool:
-        return self.kind != "follow" and now >= self.shared.backoff_until
+        return self.has_hosts and now >= self.shared.backoff_until
 
     @property
     def runs_on_hosts(self) -> bool:
         """Whether its child is a run on hosts.  Any other child can be started again, and goes on where it was."""
-        return self.pending is not None and self.pending.job.kind == "hosts" and not self.judging
+        return self.pending is not None and self.pending.job.is_run and not self.judging
 
 
 class Controller:
@@ -157,10 +155,7 @@ class Controller:
         self._heartbeat_at = self._status_at = self._disk_checked_at = -math.inf
         self._report: ChildProcess | None = None
         self._report_at = self._clock.now() + plan.report_s
-        self.workers = _workers_on_hosts(plan)
-        self.workers += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
-        if not plan.simulator.processes:
-            self.workers.append(Worker(SIMULATOR, "follow"))
+        self.workers = [*_workers_on_hosts(plan), Worker(SIMULATOR)]
 
     def _begin_session(self) -> None:
         """The journal gets what cannot be tested, since only the system knows that, and a report loads none."""
@@ -233,8 +228,8 @@ class Controller:
     def _busy_for_s(self, worker: Worker) -> float:
         """Seconds until the worker is likely to be done.  On hosts, that is when no further run fits."""
         job = worker.pending.job if worker.pending else None
-        if job is None or job.kind != "hosts":
-            return 0.0 if worker.kind == "follow" or worker.shared.out_of_time else self._left_s()
+        if job is None or not job.is_run:
+            return 0.0 if not worker.has_hosts or worker.shared.out_of_time else self._left_s()
         run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s.get(job.target, 0.0) + OVERHEAD_S
         rest_s = max(0.0, worker.started_at + run_s - self._clock.now())
         return rest_s if self._left_s() - rest_s < run_s else self._left_s()
@@ -309,13 +304,13 @@ class Controller:
 
     def _assign_to_machines(self) -> None:
         """Give a run to each other machine that has room.  The ensembles that it can make take turns."""
-        if not any(machine.room for machine in self._machines):
+        if not any(machine.has_room for machine in self._machines):
             return
-        models = {each.name: each for each in self.workers if each.pool or each.kind == "simulate"}
+        models = {each.name: each for each in self.workers if each.pool}
         for machine in self._machines:
             for model in sorted(models.values(), key=lambda each: self.state.totals.assigned.get(each.name, 0)):
-                if model.kind in machine.room:
-                    worker = Worker(model.name, model.kind, EnsembleState(model.shared.took_s), machine=machine)
+                if machine.has_room:
+                    worker = Worker(model.name, EnsembleState(model.shared.took_s), machine=machine)
                     self._assign(worker)
                     self.workers += [worker] if worker.child else []
 
@@ -373,8 +368,8 @@ class Controller:
             if over_budget := self.state.over_budget():
                 self._halt(over_budget)
             else:
-                self._start(worker, self.state.next_run(worker.kind, worker.name, too_long))
-        elif all(other.kind == "follow" or (other.shared.out_of_time and not other.child) for other in self.workers):
+                self._start(worker, self.state.next_run(worker.name, too_long))
+        elif all(not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self.workers):
             needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
             needs, left = durations.text(needs_s), durations.text(left_s)
             self._halt(TIME_UP, f"the next one would take about {needs}, with only {left} left")
@@ -382,8 +377,6 @@ class Controller:
     def _expected_s(self, worker: Worker, target: str) -> float:
         """How long a run of this target takes here; 0 if it has to start anyway (rule 4)."""
         took_s = worker.shared.took_s.get(target, 0.0)
-        if worker.kind != "hosts":
-            return took_s
         if self.state.in_first_round(worker.name):
             return 0.0
         return max(took_s, self._run_lengths_s[target] + (0 if took_s else OVERHEAD_S))
@@ -399,19 +392,14 @@ class Controller:
             return False
         if worker.machine and (not job.is_run or pending.exited or pending.losses >= LOSSES_MAX):
             return False
-        if job.kind == "hosts":
-            here = worker.kind == "hosts" and worker.name == job.worker
+        if job.is_run:
+            here = worker.name == job.worker
             if self._stop_reason:
                 may_start = bool(job.is_repeat or pending.losses) and self._is_overtime()
             else:
                 may_start = not (here and job.is_repeat and self.state.in_first_round(worker.name))
             return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
-        if job.kind == "simulate":
-            # A batch that has started may hold violations, which count only when it finishes.
-            return worker.kind == "simulate" and (
-                not self._stop_reason or (self._stop_reason == TIME_UP and pending.started)
-            )
-        return worker.kind != "hosts" and not job.shrinks_on_hosts and self._stop_reason in ("", TIME_UP)
+        return not worker.has_hosts and not job.shrinks_on_hosts and self._stop_reason in ("", TIME_UP)
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(
@@ -435,7 +423,7 @@ class Controller:
         if self._disk_full:
             self._postpone(worker)
             return
-        worker.judging = judge or (pending.exited and job.kind == "hosts")
+        worker.judging = judge or (pending.exited and job.is_run)
         if not judge:
             worker.started_at = self._clock.now()
         folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
@@ -456,11 +444,9 @@ class Controller:
         """Write the files that the job's child needs, and start it with its first deadline.  Raises OSError."""
         if not job.is_run:
             return self._follow_up(worker, job, folder)
-        self._save_spec(job, folder)
+        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
         launcher = worker.machine or self._launcher
-        if job.kind == "hosts":
-            return launcher.run(folder, *self._run_plan(job, folder))
-        return launcher.batch(folder)
+        return launcher.run(folder, *self._run_plan(job, folder))
 
     def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
         limits = self.plan.deadlines
@@ -470,7 +456,7 @@ class Controller:
         else:
             shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
             budget_s, step = limits.shrink_s, job.kind
-            # After its search, `shrink` still has to explain and save the result.
+            # After its search, `shrink` still has to save the result.
             deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
         argv = follow_up.arguments(job, self.folder, budget_s, self._labs_to_shrink(worker))
         child = ChildProcess(argv, folder, limits.end_s)
@@ -516,10 +502,6 @@ class Controller:
             problem = self._problem(pending.job, pending.why)
             self._count(worker, JobOutcome(unknown=1, harness=[problem], lost=worker.runs_on_hosts))
 
-    def _save_spec(self, job: Job, folder: Path) -> None:
-        saved = {key: group.saved for key, group in self.state.totals.groups.items()}
-        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job, saved)))
-
     def _on_exit(self, worker: Worker, code: int, why: str) -> None:
         """Handle the exit of a worker's child."""
         pending = worker.pending
@@ -529,17 +511,15 @@ class Controller:
         if why == DISK_FULL and not worker.runs_on_hosts:
             self._postpone(worker)
             return
-        if job.is_run and not job.confirms and not (job.canary and job.kind == "simulate"):
+        if job.is_run and not job.confirms:
             worker.shared.took_s[job.target] = self._clock.now() - worker.started_at
         if worker.judging:
             self._on_judge_exit(worker, pending, folder, code, why)
-        elif job.kind == "simulate":
-            self._on_batch_exit(worker, pending, folder, code, why)
         else:
             self.state.append("end", id=job.id, code=code, why=why)
             if code < 0 and job.worker != SIMULATOR:
                 self._wait_for_healing(job)
-            if job.kind == "hosts":
+            if job.is_run:
                 self._on_run_exit(worker, pending, folder)
             elif job.shrinks_on_hosts:
                 self._on_shrink_exit(worker, job, code, why)
@@ -585,39 +565,15 @@ class Controller:
         result = host_shrink.result_of(job, self.state.totals, self.folder, took_s, error, interrupted=interrupted)
         self.state.count_host_shrink(job, result)
 
-    def _on_batch_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
-        outcome = outcomes.load(folder) if code == 0 else None
-        if outcome is None and why == INTERRUPTED:
-            worker.pending = None  # it resumes with the campaign
-            return
-        if outcome is None:
-            progress_bytes = _file_size(folder / SEEDS)
-            worker.tries = worker.tries + 1 if progress_bytes == worker.progress_bytes else 1
-            worker.progress_bytes = progress_bytes
-            if worker.tries < TRIES and self._stop_reason in ("", TIME_UP):
-                self._start(worker, pending)
-                return
-            if self._stop_reason and self._stop_reason != TIME_UP:
-                worker.pending = None
-                return
-            reason = why or exit_reason(code, folder)
-            outcome = abandon(folder, pending.job, self._problem(pending.job, reason))
-        self.state.append("end", id=pending.job.id, code=code, why=why)
-        self._count(worker, outcome)
-        for name in ("out", "log", SPEC):  # a campaign has thousands of batches
-            path = folder / name
-            if name == SPEC or not _file_size(path):
-                path.unlink(missing_ok=True)
-
     def _count(self, worker: Worker, outcome: JobOutcome) -> None:
         """Count a finished run, and back off if the harness failed in it."""
         pending, worker.pending = worker.pending, None
         assert pending is not None
-        worker.tries, worker.progress_bytes = 0, -1
+        worker.tries = 0
         self.state.count(pending.job, outcome)
         if worker.pool is not None:
             worker.pool.finished(outcome.starved)
-        if pending.job.kind == "hosts":
+        if pending.job.is_run:
             shared = worker.shared
             if not outcome.harness or outcome.invalid:
                 shared.failures_in_a_row = 0
@@ -661,7 +617,8 @@ class Controller:
         if orphans:
             self._log(f"{quantity(orphans, 'process', 'processes')} of the previous controller stopped")
         for pending in list(self.state.totals.pending.values()):
-            self._recover_job(pending)
+            if pending.job.kind != OLD_BATCH:
+                self._recover_job(pending)
         for group in self.state.totals.groups.values():
             if group.follow_ups:
                 self.state.continue_shrinking(group)
@@ -677,7 +634,7 @@ class Controller:
                 self.state.append("end", id=job.id, code=0, why="")
             self.state.count(job, outcome)
             return
-        if job.kind == "hosts" and not pending.exited:
+        if job.is_run and not pending.exited:
             run = run_folder(folder)
             if run is not None and (run / "history.jsonl").exists():
                 self.state.append("end", id=job.id, code=-1, why=INTERRUPTED)
@@ -744,18 +701,11 @@ def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
     """One for each ensemble, and for those that are made on this machine as many as the pool could ever allow."""
     pool, shared = Pool(plan.hosts.jobs), {ensemble: EnsembleState() for ensemble in plan.hosts.ensembles}
     local = local_ensembles(plan)
-    others = [Worker(name, "hosts", shared[name]) for name in plan.hosts.ensembles if name not in local]
-    return others + [Worker(name, "hosts", shared[name], pool) for _ in range(pool.maximum) for name in local]
+    others = [Worker(name, shared[name]) for name in plan.hosts.ensembles if name not in local]
+    return others + [Worker(name, shared[name], pool) for _ in range(pool.maximum) for name in local]
 
 
 def _rss_mb() -> float:
     """The resident memory of this process."""
     pages = int(Path("/proc/self/statm").read_bytes().split()[1])
     return round(pages * os.sysconf("SC_PAGE_SIZE") / MB, 1)
-
-
-def _file_size(path: Path) -> int:
-    try:
-        return path.stat().st_size
-    except OSError:
-        return 0

@@ -32,7 +32,6 @@ Example: `read_history(path)` of a run in which the leader was killed once:
 from __future__ import annotations
 
 import math
-import zlib
 from collections.abc import Collection, Iterable
 from itertools import islice
 from pathlib import Path
@@ -52,7 +51,6 @@ from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import pairs, storm
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
@@ -76,19 +74,7 @@ class SlowElection(msgspec.Struct, array_like=True):
     at_s: Measure
     """When it started, in seconds of the run."""
     run: str = ""
-    """The run's folder, or its seed. The caller fills in this field and the following ones."""
-    target: str = ""
-    fault_set: str = ""
-    servers: Amount = 0
-    seed: int = 0
-    """A simulated run leaves no folder, so the report repeats it from these fields."""
-    drawn: int = 0
-    """The checksum of the schedule that the seed drew.  A version that draws another cannot repeat the run."""
-
-
-def checksum(schedule: Schedule) -> int:
-    """The value of `SlowElection.drawn` for a run of this schedule."""
-    return zlib.crc32(schedule.to_json().encode())
+    """The run's folder. The caller fills it in."""
 
 
 class Histogram(msgspec.Struct):

@@ -21,7 +21,6 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign import by_system
 from onethrone.harness.campaign.by_system import DamageRate, Rate, SystemFailure
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
 from onethrone.harness.campaign.totals import Case, FailureGroup, FollowUp, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.common import files
@@ -47,16 +46,19 @@ class SmallestCase(NamedTuple):
     """The number of its faults.  Earlier versions did not describe them."""
     rate: Rate
     group: str
+    on_hosts: bool
+    """False if it was shrunk in the simulator."""
 
     @property
     def extent(self) -> str:
-        return f"{plural(self.size, 'fault')} on {plural(self.case.servers, 'server')}"
+        servers = plural(self.case.servers, "server" if self.on_hosts else "simulated server")
+        return f"{plural(self.size, 'fault')} on {servers}"
 
     @property
     def test_runs(self) -> int:
         """How many runs its test needs in order to pass."""
-        on_hosts = self.rate.backend == HOSTS and 0 < self.rate.failed <= self.rate.runs
-        return runs_needed(self.rate.failed, self.rate.runs) if on_hosts else 1
+        has_rate = self.on_hosts and 0 < self.rate.failed <= self.rate.runs
+        return runs_needed(self.rate.failed, self.rate.runs) if has_rate else 1
 
     def __str__(self) -> str:
         faults = f" ({'; '.join(self.case.faults)})" if self.case.faults else ""
@@ -103,7 +105,6 @@ class FailureDetails(NamedTuple):
     """What became of the replay, as a sentence; empty if there is none."""
     shrink: str
     """What became of running it again and shrinking it, in sentences."""
-    explanation: list[str]
     finding: KnownFinding | None
     steps: list[NextStep]
 
@@ -139,7 +140,7 @@ class _Reading(NamedTuple):
 
 def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[FailureDetails]:
     """The details of each of the verdict's failures."""
-    speedups = {system.target: system.speedup for system in verdict.systems if system.backend == HOSTS}
+    speedups = {system.target: system.speedup for system in verdict.systems}
     return [
         _details(resolve(campaign), totals, failure, speedups, n < READ_MAX)
         for n, failure in enumerate(verdict.failures)
@@ -161,7 +162,7 @@ def _details(
     of_worst = _read(campaign, worst, read_runs, None if shown else name)
     of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.promise) if shown else _Reading()
     commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
-    if shown and shrink.get("complete") is False and shown.rate.backend == HOSTS:
+    if shown and shrink.get("complete") is False:
         resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
         commands.append(NextStep("Go on testing and shrinking", shlex.join(resume)))
     # One run of a schedule that fails only now and then cannot show a fix.
@@ -176,7 +177,6 @@ def _details(
         [folder for folder in saved if folder not in ("", first, worst)],
         _describe_replay(groups),
         _describe_shrink(shrink) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
-        shrink.get("why", []) if shown else [],
         of_case.finding or of_worst.finding,  # the smallest case may lack a part of the symptom
         commands,
     )
@@ -193,8 +193,14 @@ def _cases(campaign: Path, group: FailureGroup, speedup: float) -> Iterator[Smal
     for case, size in sized:
         test = case.test if kept(campaign, str(Path(case.test).parent)) and _is_test(campaign / case.test) else ""
         folder, run = kept(campaign, case.folder), kept(campaign, case.run)
-        rate = Rate(HOSTS if result.status else SIMULATOR, case.failures, case.runs, speedup)
-        yield SmallestCase(msgspec.structs.replace(case, folder=folder, run=run, test=test), size, rate, group.id)
+        rate = Rate(case.failures, case.runs, speedup)
+        yield SmallestCase(
+            msgspec.structs.replace(case, folder=folder, run=run, test=test),
+            size,
+            rate,
+            group.id,
+            on_hosts=bool(result.status),
+        )
 
 
 def _is_test(path: Path) -> bool:

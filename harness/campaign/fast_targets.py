@@ -6,7 +6,7 @@ saved plan lists it, and is never expanded again.
 The rules:
 
 1.  A twin is as fast as its system allows, unless the plan gives a speedup.  A target with a speedup of its own has no
-    twin.  By default, neither has one that is meant to fail, nor our own server, which has the simulator.
+    twin.  By default, neither has one that is meant to fail, nor our own server.
 2.  Twins run first, and each gets `FAST_TIMES` as much time as its original.
 3.  The originals' first runs may take half of the time that those of the other targets leave.  If they need more, the
     longest are left out.
@@ -23,7 +23,6 @@ from itertools import chain, count
 from msgspec.structs import replace
 
 from onethrone.harness.campaign import plan as plans
-from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
 from onethrone.harness.common import durations, toml
 from onethrone.harness.plan import checks, speedup
@@ -53,9 +52,7 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.refuse(f"target {target.name}", checks.problems(fast))
         name = _free_name(target, [*plan.targets, *twins.values()])
-        twins[target.name] = replace(
-            target, name=name, on=(HOSTS,), limit_s=None, speedup=fast.time.speedup, twin_of=target.name
-        )
+        twins[target.name] = replace(target, name=name, limit_s=None, speedup=fast.time.speedup, twin_of=target.name)
         notices.append(f"{name} has the timeouts divided by {fast.time.speedup:g}: {speedup.changes(fast)}")
     if not twins:
         return plan, notices
@@ -68,9 +65,9 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         "which is too much of so short a campaign"
         for name in left_out
     ]
-    originals = (_original(target, target.name in twins, target.name in left_out) for target in plan.targets)
+    originals = (_original(target, target.name in twins) for target in plan.targets if target.name not in left_out)
     shared = (_with_share(twin, FAST_TIMES * takes_s[name] / takes_s[twin.name]) for name, twin in twins.items())
-    return replace(plan, targets=(*shared, *(target for target in originals if target.on))), notices
+    return replace(plan, targets=(*shared, *originals)), notices
 
 
 def _has_twin_by_default(target: Target) -> bool:
@@ -92,10 +89,8 @@ def _too_long(takes_s: dict[str, float], length_s: float) -> Iterator[str]:
             yield name
 
 
-def _original(target: Target, has_twin: bool, is_left_out: bool) -> Target:
+def _original(target: Target, has_twin: bool) -> Target:
     """A target without a twin gets as much time as it would with one."""
-    if is_left_out:
-        return replace(target, on=tuple(backend for backend in target.on if backend != HOSTS))
     return target if has_twin else _with_share(target, FAST_TIMES + 1)
 
 

@@ -94,7 +94,7 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
     first, span_s = _span(results)
     number = max(1, min(SLOTS, int(span_s / SLOT_S)))
     verdicts: dict[int, Counter[str]] = {}
-    total = results.outcomes.of(system.backend, system.target)
+    total = results.outcomes.of(system.target)
     for period, runs in total.periods.items():
         index = int(number * (period * total.period_s - first) / span_s)
         verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)

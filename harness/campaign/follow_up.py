@@ -12,7 +12,6 @@ import msgspec
 
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.experiments import case_folder
-from onethrone.harness.results.explanation_file import Explanation
 from onethrone.harness.results.shrink_file import Case
 from onethrone.harness.series.child import exit_reason, json_output
 from onethrone.nemesis import schedule as schedules
@@ -53,7 +52,7 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
             details[name] = str(path.relative_to(campaign)) if path.is_relative_to(campaign) else str(path)
     if case := _case(shrunk_folder(campaign, job), output):
         details["cases"] = [msgspec.to_builtins(case.below(shrunk_folder(Path(), job)))]
-    return {"ok": True, "story": str(output.get("story", ""))[:_NARRATIVE_MAX], "why": _explanation(output), **details}
+    return {"ok": True, "story": str(output.get("story", ""))[:_NARRATIVE_MAX], **details}
 
 
 def _case(folder: Path, output: dict[str, Any]) -> Case | None:
@@ -65,11 +64,3 @@ def _case(folder: Path, output: dict[str, Any]) -> Case | None:
     test, servers = Path(str(output.get("test", ""))).name, output.get("servers", schedule.servers)
     case = Case(output.get("promise", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
     return case_folder.described(case, schedule, folder)
-
-
-def _explanation(output: dict[str, Any]) -> list[str]:
-    """When the failure became inevitable, and how the nearest passing run differs; empty if that is not known."""
-    try:
-        return msgspec.convert(output.get("explained"), Explanation).describe()
-    except msgspec.ValidationError:
-        return []

@@ -24,7 +24,6 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign import rotation
-from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.common import durations
 from onethrone.harness.hosts.provision.registry import is_lab
@@ -43,9 +42,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
 
     name: str
     runs: int
-    """On hosts."""
     run_s: float
-    """The length of each one's schedule; 0 if the target does not run on hosts."""
+    """The length of each one's schedule."""
     first_done_s: float
     """When its first run on hosts ends, in seconds of the campaign."""
     hosts: list[str]
@@ -54,7 +52,6 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """The kinds in each of its fault sets.  The campaign leaves out those that its hosts turn out to lack."""
     left_out: dict[str, str]
     """The kinds of these sets that it cannot have, each with the reason."""
-    simulated: bool
     judged: list[str]
     unjudged: dict[str, str]
     """The promises that cannot make one of its runs fail, each with the reason."""
@@ -73,7 +70,6 @@ class Forecast(msgspec.Struct, frozen=True):
     targets: list[TargetForecast]
     canary: str
     """The planted bug that runs first; empty if no target is our own server."""
-    simulator_processes: int
     shrink_each_s: float
     shrink_all_s: float
     """The most time for rerunning and shrinking on hosts: for each failure, and for all failures of an ensemble."""
@@ -96,12 +92,12 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
             runs[target.name] += (int(rounds) + (end_s <= rest_s)) * _labs(plan, ensemble)
             first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
     targets = [
-        _of_target(plan, target, runs[target.name], lengths_s.get(target.name, 0), first_done_s.get(target.name, 0))
+        _of_target(plan, target, runs[target.name], lengths_s[target.name], first_done_s[target.name])
         for target in plan.targets
     ]
     shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
     canary = plan.canary.bug if any(map(_is_simulated, plan.targets)) else ""
-    return Forecast(length_s, targets, canary, plan.simulator.processes, min(shrink_s, plan.shrink.limit_s), shrink_s)
+    return Forecast(length_s, targets, canary, min(shrink_s, plan.shrink.limit_s), shrink_s)
 
 
 def _labs(plan: CampaignPlan, ensemble: str) -> int:
@@ -116,7 +112,6 @@ def _is_simulated(target: Target) -> bool:
 
 def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float) -> TargetForecast:
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
-    simulated = SIMULATOR in target.on and plan.simulator.processes > 0
     run = plans.any_run(plan, target)
     has_lease = registry.is_lease(target.system)
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
@@ -128,10 +123,9 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         run_s,
         first_done_s,
         hosts=[ensemble for ensemble in plan.hosts.ensembles if sizes[ensemble]],
-        servers=sorted(set(target.servers) if simulated else set().union(*sizes.values())),
+        servers=sorted(set().union(*sizes.values())),
         fault_sets=fault_sets,
         left_out=left_out,
-        simulated=simulated,
         judged=[promise for promise in catalog.promises_of(election) if promise not in unjudged],
         unjudged=unjudged,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
@@ -198,7 +192,7 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
 
 def refuse_if_too_short(expected: Forecast) -> None:
     """Raise UsageError if a target would get no run on its hosts."""
-    late = [target for target in expected.targets if target.hosts and not target.runs]
+    late = [target for target in expected.targets if not target.runs]
     if late:
         needed_s = 60 * math.ceil(max(target.first_done_s for target in late) / 60)
         raise UsageError(
@@ -216,8 +210,7 @@ def summary(target: TargetForecast) -> str:
     """One line: "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
     on_hosts += ", times the labs that this machine carries" if target.per_lab else ""
-    places = [on_hosts] * bool(target.hosts) + ["as many runs as the simulator can make"] * target.simulated
-    return f"{target.name}: {', and '.join(places)}"
+    return f"{target.name}: {on_hosts}"
 
 
 def describe(expected: Forecast) -> Iterator[str]:
@@ -236,8 +229,6 @@ def describe(expected: Forecast) -> Iterator[str]:
         yield f"  judges: {', '.join(target.judged) or 'nothing'}"
         yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
     yield ""
-    if expected.simulator_processes:
-        yield f"The simulator runs in {plural(expected.simulator_processes, 'process', 'processes')}."
     if expected.canary:
         yield f"The canary, our own server with the planted bug {expected.canary}, runs first."
     if expected.shrink_all_s:

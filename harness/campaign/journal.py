@@ -26,9 +26,8 @@ Crash rules
 Those of `harness.series.journal`, and:
 
 1.  `plan` is written before the action, all other entries after it.
-2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run on
-    hosts is judged as far as it got, and a batch resumes from its own `seeds.jsonl`. Only a run that left no history
-    here, as on another machine, begins again.
+2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run is
+    judged as far as it got. Only one that left no history here, as on another machine, begins again.
 3.  Only `count` counts, and each id has one. A second one is an error that names the line.
 4.  While the disk is full, entries wait in memory, and no job starts.
 """
@@ -48,12 +47,13 @@ from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.series.journal import Journal, lines
 
-SPEC, SEEDS = "job.json", "seeds.jsonl"
-"""In a job's folder: its `JobSpec`, and how far a batch has come."""
+SPEC = "job.json"
+"""In a run's folder: its `JobSpec`."""
 
-HOSTS, SIMULATOR = "hosts", "simulator"
-BACKENDS = (HOSTS, SIMULATOR)
-"""Where runs take place."""
+SIMULATOR = "simulator"
+"""The worker that replays and shrinks the failures of our own server."""
+OLD_BATCH = "simulate"
+"""The kind of version 0.4's batches of simulated runs.  They are still read, but never started."""
 
 FILE = "campaign.jsonl"
 REMEDY = "It was changed or damaged. Restore it from a copy, or start a new campaign; the existing runs are kept."
@@ -76,16 +76,13 @@ class Job(msgspec.Struct, omit_defaults=True):
 
     id: _Name
     kind: _Name
-    """Runs are "hosts" or "simulate". The follow-ups of a failure are "replay" or "shrink"."""
+    """A run is "hosts". The follow-ups of a failure are "replay" or "shrink"."""
     worker: str = msgspec.field(name="place")
     """An ensemble of hosts, or "simulator".  A failure of a real system is shrunk on the ensemble that found it."""
     target: str = msgspec.field(default="", name="setting")
     servers: int = 0
     fault_set: str = msgspec.field(default="", name="mix")
     seed: int = 0
-    """The run's seed, or the first of the batch."""
-    seeds: int = 1
-    """Number of seeds in the batch."""
     system: str = ""
     bug: str = ""
     canary: bool = False
@@ -93,8 +90,6 @@ class Job(msgspec.Struct, omit_defaults=True):
     """For a follow-up: the id of the failure group."""
     run: RelativePath = ""
     """For a follow-up: the folder of the failing run, relative to the campaign."""
-    guided: bool = False
-    """The batch is a guided search."""
     repeats: str = ""
     """The id of the run that this one repeats, because it was lost."""
     prefer: tuple[str, ...] = ()
@@ -113,23 +108,17 @@ class Job(msgspec.Struct, omit_defaults=True):
 
     @property
     def is_run(self) -> bool:
-        return self.kind in ("hosts", "simulate")
+        return self.kind == "hosts"
 
     @property
     def shrinks_on_hosts(self) -> bool:
         return self.kind == "shrink" and self.worker != SIMULATOR
-
-    @property
-    def backend(self) -> str:
-        return HOSTS if self.kind == "hosts" else SIMULATOR
 
 
 class JobSpec(msgspec.Struct):
     """What a job's child needs to know."""
 
     job: Job
-    saved: dict[str, int] = msgspec.field(default_factory=dict, name="kept")
-    """Key of a signature -> number of its runs that are already saved."""
 
 
 def read_spec(folder: Path) -> JobSpec:

@@ -1,4 +1,4 @@
-"""JUnit XML for CI: test cases for the verdict, each system, each run on hosts, simulated runs, and the canary.
+"""JUnit XML for CI: test cases for the verdict, each system, each run, and the canary.
 
     <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
 
@@ -13,10 +13,9 @@ from __future__ import annotations
 
 from xml.etree import ElementTree as ET
 
-from onethrone.harness.campaign import by_system, untested
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
+from onethrone.harness.campaign import untested
 from onethrone.harness.campaign.results import CampaignResults
-from onethrone.harness.campaign.totals import CanaryStats, RunCounts, Totals, quantity
+from onethrone.harness.campaign.totals import Totals, quantity
 from onethrone.harness.campaign.verdict import CampaignVerdict
 from onethrone.harness.report.junit import add_case, add_result, clean, document
 
@@ -27,7 +26,6 @@ def junit(results: CampaignResults) -> bytes:
     _verdict(suites, results.verdict)
     _systems(suites, results)
     _hosts(suites, results)
-    _simulator(suites, results)
     _canary(suites, results.totals, results.verdict)
     return document(suites)
 
@@ -49,7 +47,7 @@ def _systems(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "failure", often + system.outcome, _failures(results, system.target))
         elif system.word == "unknown" and verdict.doubts:
             add_result(case, "error", system.outcome, "", "unknown")
-        labels = (by_system.label(system.name, system.backend, 1), untested.ALL)
+        labels = (system.name, untested.ALL)
         facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
         ET.SubElement(case, "system-out").text = clean("\n".join([" ".join(facts), *gaps]))
@@ -65,7 +63,7 @@ def _failures(results: CampaignResults, target: str) -> str:
 
 
 def _hosts(suites: ET.Element, results: CampaignResults) -> None:
-    suite, verdict = ET.SubElement(suites, "testsuite", name=HOSTS), results.verdict
+    suite, verdict = ET.SubElement(suites, "testsuite", name="hosts"), results.verdict
     for row in results.outcomes.rows:
         job = row.job
         if job.canary:
@@ -73,7 +71,7 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
         bug = f", planted {job.bug}" if job.bug else ""
         name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
         name += f", repeats {job.repeats}" if job.repeats else ""
-        case = add_case(suite, name, HOSTS, row.seconds)
+        case = add_case(suite, name, "hosts", row.seconds)
         if row.word == "invalid" and job.target in verdict.expected:
             continue
         has_errors = verdict.fail_on_reported_errors and row.reported_errors and job.target not in verdict.expected
@@ -89,28 +87,10 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "skipped", "the campaign aborted it" if row.word == "aborted" else row.summary, row.folder)
 
 
-def _simulator(suites: ET.Element, results: CampaignResults) -> None:
-    suite = ET.SubElement(suites, "testsuite", name=SIMULATOR)
-    for (backend, target, fault_set), counts in sorted(results.totals.by_target.items()):
-        if backend == SIMULATOR:
-            case = add_case(suite, f"{target}, {fault_set}: {quantity(counts.runs, 'run')}", SIMULATOR, counts.seconds)
-            _judge(case, results, target, fault_set, counts)
-
-
-def _judge(case: ET.Element, results: CampaignResults, target: str, fault_set: str, counts: RunCounts) -> None:
-    if counts.invalid and target not in results.verdict.expected:
-        message = f"{quantity(counts.invalid, 'run')} broke a promise"
-        add_result(case, "failure", message, _failures(results, target) or f"{target}, {fault_set}")
-    elif counts.unknown:
-        add_result(case, "error", f"{quantity(counts.unknown, 'run is', 'runs are')} unknown", "", "unknown")
-
-
 def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name="canary")
-    for backend in sorted({*totals.canary, *verdict.canary_missed}):
-        case = add_case(suite, f"the planted bug is detected: {backend}", "canary", 0.0)
-        if backend in verdict.canary_missed:
-            runs = totals.canary.get(backend, CanaryStats()).runs
-            add_result(
-                case, "error", f"not detected in {quantity(runs, 'run')}, so real bugs may be missed", "", "canary"
-            )
+    if totals.canary.detected or verdict.canary_missed:
+        case = add_case(suite, "the planted bug is detected", "canary", 0.0)
+        if verdict.canary_missed:
+            runs = quantity(totals.canary.runs, "run")
+            add_result(case, "error", f"not detected in {runs}, so real bugs may be missed", "", "canary")

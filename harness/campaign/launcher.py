@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.harness.campaign.batch import BatchProcess
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.common import exit_codes
 from onethrone.harness.plan.schema import Plan
@@ -49,7 +48,3 @@ class Launcher:
         child = ChildProcess(argv, folder, self._limits.end_s, JUDGE_OUT)
         child.allow(self._limits.judge_s, "judging")
         return child
-
-    def batch(self, folder: Path) -> ChildProcess:
-        """Start or resume a batch of simulated runs."""
-        return BatchProcess(self._campaign, folder, self._limits)

@@ -54,7 +54,6 @@ def _failure(about: FailureDetails, campaign: Path) -> str:
     expected = ", as the plan expects" if failure.expected else ""
     parts = [f"### {text(f'{failure.name} failed in {failure.rate}{expected}')}"]
     parts.append("\n".join(f"- {text(fact)}" for fact in facts if fact))
-    parts += [fenced(about.explanation, "text")] if about.explanation else []
     if about.steps:
         commands = [f"$ {step.command}  # {step.label}" for step in about.steps]
         parts += [text(where_to_run(campaign)), fenced(commands, "console")]

@@ -1,4 +1,4 @@
-"""The outcome of a job: one run on hosts, or the sum of a batch of simulated runs.
+"""The outcome of a run.
 
 Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harness.campaign.fast_findings`) or
 `aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
@@ -41,8 +41,6 @@ from onethrone.harness.common import files
 FILE = "outcome.json"
 REMOVED = "removed"
 """Beside the jobs' folders: the outcomes of runs whose folders were removed."""
-LISTED_MAX = 50
-"""Number of a batch's failing runs to list.  Later ones are listed if they are new or saved.  All are counted."""
 
 
 class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -178,7 +176,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     unknown: RunsOfJob = 0
     aborted: RunsOfJob = msgspec.field(default=0, name="cut")
     seconds: Measure = 0.0
-    """Total length of the runs; simulated time in the simulator."""
+    """Total length of the runs."""
     ops: Amount = 0
     bytes: Amount = 0
     """Size of their folders."""
@@ -255,7 +253,6 @@ class JobOutcome(Tally):
     """What a job leaves to be counted: `outcome.json`."""
 
     failures: list[Failure] = []
-    """The first of the runs that broke a promise."""
     unknowns: list[JobProblem] = []
     harness: list[JobProblem] = []
     """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
@@ -266,7 +263,6 @@ class JobOutcome(Tally):
     """Of a run on hosts, with its version if the history has one."""
     words: Vocabulary = ZAB
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    coverage_points: dict[str, Amount] = msgspec.field(default_factory=dict, name="marks")
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers of a run on hosts themselves reported as wrong."""
     lost: bool = msgspec.field(default=False, name="repeat")
@@ -298,17 +294,6 @@ class JobOutcome(Tally):
         self.groups[key] = self.groups.get(key, 0) + 1
         add_counts(self.damage.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
         self.failures.append(failure)
-
-    def add(self, other: Self) -> None:
-        for failure in other.failures:
-            if len(self.failures) < LISTED_MAX or failure.folder or failure.signature.key not in self.groups:
-                self.failures.append(failure)
-        for name in ("unknowns", "harness"):
-            problems = getattr(self, name)
-            problems += getattr(other, name)[: LISTED_MAX - len(problems)]
-        self.coverage.add(other.coverage)
-        add_counts(self.coverage_points, other.coverage_points)
-        super().add(other)
 
 
 def save(outcome: JobOutcome, folder: Path) -> None:

@@ -81,9 +81,8 @@ class ReportedErrorStats(msgspec.Struct):
 
 
 class SystemSum(msgspec.Struct):
-    """The sum of one target's outcomes on one backend."""
+    """The sum of one target's outcomes."""
 
-    backend: str
     target: str
     system: str = ""
     """With its version."""
@@ -112,7 +111,6 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     jobs: Amount = 0
     """Number of jobs that it includes."""
     by_system: list[SystemSum] = []
-    coverage_points: dict[str, Amount] = {}
     rows: list[HostRunRow] = []
     rows_left_out: Amount = 0
     unknowns: list[RunProblem] = []
@@ -121,20 +119,19 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     reported_errors: dict[str, ReportedErrorStats] = {}
     """By target and signature."""
 
-    def of(self, backend: str, target: str) -> SystemSum:
-        """The sum of a target on a backend.  An empty one is added if there is none."""
+    def of(self, target: str) -> SystemSum:
+        """The sum of a target.  An empty one is added if there is none."""
         for system in self.by_system:
-            if (system.backend, system.target) == (backend, target):
+            if system.target == target:
                 return system
-        self.by_system.append(SystemSum(backend, target))
+        self.by_system.append(SystemSum(target))
         return self.by_system[-1]
 
-    def coverage(self, backend: str | None = None) -> Coverage:
-        """Of all targets on this backend, or on any."""
+    def coverage(self) -> Coverage:
+        """Of all targets."""
         total = Coverage()
         for system in self.by_system:
-            if backend in (None, system.backend):
-                total.add(system.coverage)
+            total.add(system.coverage)
         return total
 
 
@@ -174,12 +171,11 @@ def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at:
     _add_problems(aggregate, job, counts, outcome, at)
     if not (job.canary or counts.repeat):
         _add_to_system(aggregate, job, outcome)
-        _add_times(aggregate.of(job.backend, job.target), counts, outcome.folder, at)
+        _add_times(aggregate.of(job.target), counts, outcome.folder, at)
         _add_reported_errors(aggregate, job, outcome)
     if job.repeats and not counts.aborted:
         _withdraw(aggregate, job.repeats)
-    if job.kind == "hosts":
-        _add_row(aggregate, job, counts, outcome, at)
+    _add_row(aggregate, job, counts, outcome, at)
 
 
 def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
@@ -197,13 +193,12 @@ def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: o
 
 
 def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
-    total = aggregate.of(job.backend, job.target)
-    total.system = max(outcome.system if job.kind == "hosts" else job.system, total.system, key=len)
+    total = aggregate.of(job.target)
+    total.system = max(outcome.system, total.system, key=len)
     if outcome.words != ZAB:
         total.words = outcome.words
     if not job.bug:
         total.coverage.add(outcome.coverage)
-        add_counts(aggregate.coverage_points, outcome.coverage_points)
 
 
 def _add_times(total: SystemSum, counts: RunCounts, folder: str, at: float) -> None:

@@ -1,9 +1,9 @@
 """The plan of a campaign: what runs where, for how long, and what is kept, as one TOML file.
 
 A plan names *targets* (a system under test and its ensembles), *fault sets* (kinds of fault to draw from), and workers
-(ensembles of hosts, simulator processes). Every run takes one target, one size, one fault set and one seed; its own
+(ensembles of hosts). Every run takes one target, one size, one fault set and one seed; its own
 plan (`harness.plan.schema.Plan`) is built from these. Every key has a default, and some defaults follow the
-target's system: its name, where it runs, its fault sets, and the length of its runs.
+target's system: its name, its fault sets, and the length of its runs.
 
     name = "nightly"
     length = "8h"
@@ -35,7 +35,6 @@ from msgspec import Meta
 from onethrone.checker import synonyms
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.journal import BACKENDS, HOSTS, SIMULATOR
 from onethrone.harness.common import durations, toml
 from onethrone.harness.common.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
@@ -60,17 +59,13 @@ from onethrone.harness.plan.options import (
     WorkloadPlan,
 )
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of, time_limit_s, usual_hosts
+from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs import run_schedule
-from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.harness.simulator.run import draw_schedule, run_value
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.nemesis import member_rounds
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
 
 PLAN = "campaign.toml"
@@ -100,7 +95,7 @@ class HostsSection(msgspec.Struct, frozen=True):
     """`[hosts]`: where runs on hosts take place."""
 
     ensembles: tuple[str, ...] = ("lab:5",)
-    """Ensembles that run in parallel: "lab:N", or host names separated by commas.  Empty: no runs on hosts."""
+    """Ensembles that run in parallel: "lab:N", or host names separated by commas."""
     jobs: Annotated[int, Meta(ge=1, le=1024)] | None = None
     """Number of labs side by side, for all ensembles together.  None: as many as this machine carries."""
     ssh_config: str = ""
@@ -121,18 +116,6 @@ class HostsSection(msgspec.Struct, frozen=True):
     directory: str = STATE_DIRECTORY
 
 
-class SimulatorSection(msgspec.Struct, frozen=True):
-    """`[simulator]`: the simulated runs."""
-
-    processes: Annotated[int, Meta(ge=0, le=1024)] = 1
-    """Number of parallel processes; 0: nothing is simulated.  In a file, 0 by default if no target is simulated."""
-    search: Literal["guided", "random"] = "guided"
-    batch: Annotated[int, Meta(ge=1, le=10_000)] = 1000
-    """Runs of one process, one after the other.  A guided search needs hundreds to find a rare bug."""
-    limit_s: Annotated[float, Meta(ge=20, le=DAY_S)] = 60.0
-    """Simulated seconds of a random seed's run."""
-
-
 class Target(msgspec.Struct, frozen=True):
     """`[[targets]]`: a system under test, and the ensembles that it forms."""
 
@@ -145,8 +128,6 @@ class Target(msgspec.Struct, frozen=True):
     """The system's own settings; None if all have their defaults."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
-    on: tuple[str, ...] = BACKENDS
-    """In a file, the default is every backend that can run the system."""
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
     """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for.  With a lease they count
     the store and the candidates, and the default in a file has room for three candidates."""
@@ -161,17 +142,11 @@ class Target(msgspec.Struct, frozen=True):
     ensemble: EnsemblePlan = EnsemblePlan()
     workload: WorkloadPlan = WorkloadPlan()
     promises: tuple[str, ...] | None = None
-    """Custom promises.  Like a custom workload, they are only for hosts."""
+    """Custom promises."""
     known_limits: tuple[KnownLimit, ...] | None = None
-    """Like the bounds, they are only for hosts."""
     bounds: BoundsPlan = BoundsPlan()
     expect: str = VALID
     """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
-
-    @property
-    def has_custom_code(self) -> bool:
-        """Whether it has promises or a workload that the simulator cannot run."""
-        return bool(self.promises) or not self.workload.is_default
 
     @property
     def is_fast(self) -> bool:
@@ -211,8 +186,6 @@ class Deadlines(msgspec.Struct, frozen=True):
     """Added to the planned length of each phase of a run."""
     end_s: Deadline = 60.0
     """From SIGTERM, after which a run heals its hosts and is judged, to SIGKILL."""
-    seed_s: Deadline = 120.0
-    """For one simulated run."""
     judge_s: Deadline = 600.0
     replay_s: Deadline = 600.0
     shrink_s: Deadline = 600.0
@@ -243,8 +216,6 @@ class Retention(msgspec.Struct, frozen=True):
     """Passing runs on hosts, each with its report, but without logs and journals."""
     failing: Annotated[int, Meta(ge=1, le=1000)] = 10
     """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
-    failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
-    """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 
 
 FIRST_FAILURE: Final = "first-failure"
@@ -267,7 +238,6 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """The first seed; each run takes the next."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
-    simulator: SimulatorSection = SimulatorSection()
     fault_sets: dict[str, tuple[str, ...]] = msgspec.field(
         default_factory=lambda: {
             "all": (),
@@ -320,8 +290,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
             for fault_set in fault_sets_of(self, target)
             for k in (self.fault_sets[fault_set] or default_kinds())
         }
-        skipped = () if self.simulator.processes else self.hosts.unsupported_faults
-        return [kind for kind in KINDS if kind in named and kind not in skipped]
+        return [kind for kind in KINDS if kind in named and kind not in self.hosts.unsupported_faults]
 
 
 def seconds_of(text: str, where: str) -> float:
@@ -338,7 +307,8 @@ def read(path: Path) -> CampaignPlan:
     Its systems are not checked.  A plan that is to be run comes from `load`.
     """
     unreadable: list[Problem] = []
-    plan = toml_document.decode(toml_document.read(path, CampaignPlan), CampaignPlan, unreadable, as_data=True)
+    document = toml_document.read(path, CampaignPlan)
+    plan = toml_document.decode(_without_simulator(document), CampaignPlan, unreadable, as_data=True)
     toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
     return plan
 
@@ -359,11 +329,38 @@ def load(
     remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
+    _check_needs_no_simulator(document, path)
+    document = _without_simulator(document)
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
     toml_document.rename_systems(document, describe)
     return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
+
+
+def _check_needs_no_simulator(document: Document, path: Path) -> None:
+    """Refuse a plan of version 0.4 that keeps a target off the hosts, and warn of one that also simulates."""
+    _, *targets = toml_document.system_tables(document)
+    for number, target in enumerate(targets, 1):
+        if isinstance(places := target.get("on"), list) and "hosts" not in places:
+            remedy = "Remove this key, or use `onethrone simulate`."
+            raise UsageError("campaigns run only on hosts", where=f"{path}: [targets {number}] on", remedy=remedy)
+    if isinstance(simulator := document.get("simulator"), dict) and simulator.get("processes") != 0:
+        warn(f"{path}: [simulator] is ignored, because campaigns run only on hosts; use `onethrone simulate`")
+
+
+def _without_simulator(document: Document) -> Document:
+    """Remove the keys for simulated runs, which version 0.4 saved in every plan."""
+    _, *targets = toml_document.system_tables(document)
+    for table, key in (
+        (document, "simulator"),
+        (document.get("deadlines"), "seed_s"),
+        (document.get("retention"), "failing_seeds"),
+        *((target, "on") for target in targets),
+    ):
+        if isinstance(table, dict):
+            table.pop(key, None)
+    return document
 
 
 def from_document(document: Document, path: Path | None = None, *, limit_is_option: bool = False) -> CampaignPlan:
@@ -447,7 +444,7 @@ def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
 
 def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
     """The sizes in which a target runs on this ensemble of hosts."""
-    largest = capacity(plan, ensemble) if HOSTS in target.on else 0
+    largest = capacity(plan, ensemble)
     return [servers for servers in target.servers if servers <= largest]
 
 
@@ -547,12 +544,6 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
     )
 
 
-def simulator_settings(plan: CampaignPlan, target: Target, servers: int) -> SimulatorSettings:
-    """The settings of a simulated run."""
-    run = run_plan(plan, HostsPlan(simulated=servers), target, fault_sets_of(plan, target)[0], 0, plan.name)
-    return msgspec.structs.replace(settings_from_plan(run), duration_s=plan.simulator.limit_s)
-
-
 def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
     return target.fault_sets or tuple(plan.fault_sets)
 
@@ -566,18 +557,13 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     targets = list(plan.targets)
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
-        is_simulated = registry.is_simulated(target.system_name) and not target.has_custom_code
-        on = target.on if "on" in table or is_simulated else (HOSTS,)
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
-        targets[index] = msgspec.structs.replace(target, name=name, on=on, servers=servers)
-    simulator, given = plan.simulator, document.get("simulator")
-    if not (isinstance(given, dict) and "processes" in given) and all(SIMULATOR not in t.on for t in targets):
-        simulator = msgspec.structs.replace(simulator, processes=0)
+        targets[index] = msgspec.structs.replace(target, name=name, servers=servers)
     special = [{} if "fault_sets" in document else _special_fault_sets(plan, target) for target in targets]
     usual = plan.fault_sets
     plan = msgspec.structs.replace(plan, fault_sets=usual | {name: own[name] for own in special for name in own})
     fitted = tuple(_with_useful_fault_sets(plan, each, usual | own) for each, own in zip(targets, special, strict=True))
-    return msgspec.structs.replace(plan, targets=fitted, simulator=simulator)
+    return msgspec.structs.replace(plan, targets=fitted)
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
@@ -679,8 +665,8 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
 
 def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
     for number, target in enumerate(plan.targets, 1):
-        if any_run(plan, target) is None and not (SIMULATOR in target.on and plan.simulator.processes):
-            needs = f"an ensemble of {min(target.servers)} hosts" if HOSTS in target.on else "[simulator] processes"
+        if any_run(plan, target) is None:
+            needs = f"an ensemble of {min(target.servers)} hosts"
             yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
 
 
@@ -723,17 +709,12 @@ def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Probl
     problems = toml.out_of_range(target, table)
     if not _NAME.fullmatch(target.name):
         problems.append(Problem(table, "name", f"{target.name!r} is not {_A_NAME}"))
-    if not target.on or not target.servers:
-        problems.append(Problem(table, "on and servers", "at least one of each"))
+    if not target.servers:
+        problems.append(Problem(table, "servers", "give at least one size"))
     if target.expect not in (VALID, VIOLATION):
         problems.append(Problem(table, "expect", f"{VALID!r} or {VIOLATION!r}, not {target.expect!r}"))
     return [
         *problems,
-        *(
-            Problem(table, "on", f"there is no {w!r}{did_you_mean(w, BACKENDS)}")
-            for w in target.on
-            if w not in BACKENDS
-        ),
         *(
             Problem(table, "fault_sets", f"there is no {m!r}{did_you_mean(m, plan.fault_sets)}")
             for m in target.fault_sets
@@ -757,9 +738,7 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
             ]
             seen += spec.names
         if not any(runs_on(plan, target, ensemble) for target in plan.targets):
-            problems.append(
-                Problem("hosts", "ensembles", f"{ensemble!r} is too small for every target that runs on hosts")
-            )
+            problems.append(Problem("hosts", "ensembles", f"{ensemble!r} is too small for every target"))
     problems += [
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
@@ -769,10 +748,6 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
         if kind not in KINDS
     ]
     problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
-    if not plan.hosts.ensembles and not plan.simulator.processes:
-        problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is nowhere to run anything"))
-    if plan.simulator.processes and not any(SIMULATOR in target.on for target in plan.targets):
-        problems.append(Problem("simulator", "processes", "no target runs in the simulator; set it to 0"))
     return problems
 
 
@@ -781,10 +756,8 @@ def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
     return bool(sizes_on(plan, target, ensemble))
 
 
-def _wrong_custom_code(plan: CampaignPlan, target: Target, number: int) -> Iterator[Problem]:
+def _wrong_custom_code(target: Target, number: int) -> Iterator[Problem]:
     table = f"targets {number}"
-    if target.has_custom_code and SIMULATOR in target.on and plan.simulator.processes:
-        yield Problem(table, "on", "the simulator runs no promises or workloads of yours; give on = ['hosts']")
     references: list[tuple[str, custom.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
     references += [("workload", "workload", client)] if (client := target.workload.custom_client) else []
     for key, kind, reference in references:
@@ -796,17 +769,11 @@ def _wrong_custom_code(plan: CampaignPlan, target: Target, number: int) -> Itera
 
 def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
     """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
-    problems, host_plans = list(_wrong_custom_code(plan, target, number)), []
+    problems, host_plans = list(_wrong_custom_code(target, number)), []
     for ensemble in plan.hosts.ensembles:
         with suppress(UsageError):  # `_wrong_workers` names it
             largest = capacity(plan, ensemble)
             host_plans += [hosts_of(plan, ensemble, servers) for servers in target.servers if servers <= largest]
-    if SIMULATOR in target.on and plan.simulator.processes:
-        host_plans += [HostsPlan(simulated=servers) for servers in target.servers]
-        if not registry.is_simulated(target.system_name):
-            problems.append(
-                Problem(f"targets {number}", "on", f"{target.system_name} is not simulated; give on = ['hosts']")
-            )
     named = {
         fault_set: plan.fault_sets[fault_set]
         for fault_set in fault_sets_of(plan, target)
@@ -827,7 +794,7 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
 
 def _why_too_short(run: Plan) -> str:
     try:
-        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), set(BACKENDS))
+        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), set())
     except UsageError as error:
         return error.message
     return ""
@@ -840,11 +807,4 @@ def _too_short(plan: CampaignPlan, target: Target, limit_is_option: bool) -> lis
         table = "" if target.limit_s or limit_is_option else "time"
         key = "--time-limit" if limit_is_option and not target.limit_s else "limit_s"
         problems.append(Problem(table, f"{key}, for target {target.name}", why))
-    if SIMULATOR in target.on and plan.simulator.processes:
-        servers = min(target.servers)
-        simulation = simulator_settings(plan, target, servers)
-        try:
-            draw_schedule(0, servers, simulation, SimulationParameters(), run_value(0, servers, "", simulation))
-        except (ScheduleError, msgspec.ValidationError, ValueError) as error:
-            problems.append(Problem("simulator", f"limit_s, for target {target.name}", str(error)))
     return problems

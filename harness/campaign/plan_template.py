@@ -74,12 +74,6 @@ addresses = {{}}                # or one for each host, as in {{ n1 = "10.99.0.1
 ssh = "paramiko"              # "openssh": connect with the system's `ssh`, which obeys every line of its config
 directory = "/var/lib/onethrone"
 
-[simulator]                   # at the same time, on this machine
-processes = 1                 # 0: no simulation
-search = "guided"             # or "random": seeds alone (docs/node/search.md)
-batch = 1000                  # runs that a process makes with one target, size and fault set
-limit_s = 60.0                # simulated seconds of a random seed's run
-
 [fault_sets]                  # the kinds of fault to draw (docs/faults.md)
 all = []                      # every kind that the hosts can do
 crashes = ["kill", "stop", "host-kill", "pause"]
@@ -89,7 +83,6 @@ time = ["clock", "pause", "kill"]
 [[targets]]                   # a system under test; each run takes one target, one size, one fault set
 name = "plain"
 share = 1                     # how often, relative to the shares of other targets
-on = ["hosts", "simulator"]
 servers = [5, 3]
 fault_sets = []               # [] is all of them
 
@@ -125,7 +118,7 @@ collect_s = 60.0
 
 [canary]                      # a planted bug; until it is detected, the verdict is unknown at best
 bug = "half-quorum"
-every = 100                   # runs on hosts between two canaries; in the simulator, 50 times as many
+every = 100                   # runs on hosts between two canaries
 
 [shrink]                      # the first of each failure of a real system is run again and shrunk on its hosts
 share = 0.5                   # of the campaign's length, for all failures together; 0: never
@@ -135,7 +128,6 @@ limit_s = 1800.0              # for each failure
 hosts_s = 180.0               # to make, check and connect the hosts
 slack_s = 60.0                # beyond the planned length of a run
 end_s = 60.0                  # from SIGTERM to SIGKILL
-seed_s = 120.0                # one simulated run
 judge_s = 600.0
 replay_s = 600.0
 shrink_s = 600.0
@@ -151,5 +143,4 @@ free_mb = 1000.0              # to leave free on the disk
 [retention]                   # runs that the report points to are always kept
 passing = 40                  # passing runs on hosts to keep, compressed
 failing = 10                  # whole runs on hosts to keep for each failure, and of unknown runs
-failing_seeds = 5             # folders of simulated runs to keep for each failure
 """

@@ -5,6 +5,7 @@ All three are views of `harness.campaign.results`, and are replaced atomically, 
 
 from __future__ import annotations
 
+import math
 import shlex
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,7 +14,7 @@ import msgspec
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign import failure_details, figures, junit, summary_file, untested
-from onethrone.harness.campaign.by_system import WHERE, SystemResult
+from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.campaign.results import CampaignResults, read
@@ -31,7 +32,7 @@ CHARTED_MIN = 20
 
 
 class SystemView(NamedTuple):
-    """All that the page shows of one system on one backend."""
+    """All that the page shows of one system."""
 
     result: SystemResult
     release: str
@@ -75,7 +76,6 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "failures": results.failures,
         "names": results.names,
         "known_errors": results.known_errors,
-        "where": WHERE,
         "time_up": TIME_UP,
         "time_axis": figures.time_axis(results),
         "charted": results.totals.overall.runs > CHARTED_MIN,
@@ -91,14 +91,14 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
     campaign, plan, verdict = results.folder, results.plan, results.verdict
-    total = results.outcomes.of(system.backend, system.target)
+    total = results.outcomes.of(system.target)
     covered, words = total.coverage, total.words
     pairs = results.totals.pairs[system.target] if system.growth else PairCounts()
     cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if system.target in failure.targets)
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
         for slow in summary["slowest"]
-        if (slow["backend"], slow["target"]) == (system.backend, system.target)
+        if slow["target"] == system.target
     ]
     targets = tuple(target for target in plan.targets if target.name == system.target)
     kinds = msgspec.structs.replace(plan, targets=targets).kinds()
@@ -121,6 +121,11 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
     )
 
 
+def _shade(count: int) -> int:
+    """How dark a cell with this count is, from 0 to 5."""
+    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
+
+
 def page_of(template: str) -> StandalonePage:
     """A template of this package, with the morning page's style and filters."""
     return StandalonePage(
@@ -131,7 +136,7 @@ def page_of(template: str) -> StandalonePage:
         ms=lambda ms: duration(round(ms * 1e6)),
         thousands=thousands,
         visible=visible,
-        shade=summary_file.shade,
+        shade=_shade,
         noun=kind_noun,
         shape=figures.describe_shape,
         side=figures.describe_side,

@@ -20,7 +20,6 @@ from onethrone.harness.campaign import by_system, failure_details, outcome_sum, 
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.failure_details import FailureDetails
-from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.totals import Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
@@ -47,7 +46,7 @@ class CampaignResults:
 
     def elections(self, system: SystemResult) -> int:
         """The number of leaderships that were established in a system's runs without a planted bug."""
-        return self.outcomes.of(system.backend, system.target).coverage.epochs
+        return self.outcomes.of(system.target).coverage.epochs
 
     @cached_property
     def failures(self) -> list[FailureDetails]:
@@ -65,7 +64,7 @@ class CampaignResults:
     @property
     def names(self) -> dict[str, str]:
         """What people call each target's system."""
-        return {each.target: by_system.label(each.name, HOSTS, each.speedup) for each in self.verdict.systems}
+        return {each.target: by_system.label(each.name, each.speedup) for each in self.verdict.systems}
 
 
 def read(folder: Path) -> CampaignResults:

@@ -12,10 +12,8 @@ Example: `a` has share 2 and the fault sets x and y, and `b` has only x. The run
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
-from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import CampaignPlan, Target, fault_sets_of, sizes_on
 
 
@@ -26,9 +24,9 @@ class Combination(NamedTuple):
 
 
 def targets_on(plan: CampaignPlan, worker: str) -> list[Target]:
-    """The targets of an ensemble of hosts, or of `SIMULATOR`, in the order of their first runs."""
-    targets = [target for target in plan.targets if _sizes(plan, target, worker)]
-    first = plan.hosts.ensembles.index(worker) % len(targets) if targets and worker != SIMULATOR else 0
+    """The targets of an ensemble of hosts, in the order of their first runs."""
+    targets = [target for target in plan.targets if sizes_on(plan, target, worker)]
+    first = plan.hosts.ensembles.index(worker) % len(targets) if targets else 0
     return targets[first:] + targets[:first]
 
 
@@ -55,15 +53,9 @@ def combinations(plan: CampaignPlan, worker: str) -> list[Combination]:
 
 def _combinations_of(plan: CampaignPlan, target: Target, worker: str) -> list[Combination]:
     """In an order in which both the fault set and the size change from run to run."""
-    sizes = _sizes(plan, target, worker)
+    sizes = sizes_on(plan, target, worker)
     return [
         Combination(target.name, sizes[(shift + index) % len(sizes)], fault_set)
         for shift in range(len(sizes))
         for index, fault_set in enumerate(fault_sets_of(plan, target))
     ]
-
-
-def _sizes(plan: CampaignPlan, target: Target, worker: str) -> Sequence[int]:
-    if worker == SIMULATOR:
-        return target.servers if SIMULATOR in target.on else ()
-    return sizes_on(plan, target, worker)

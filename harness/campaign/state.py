@@ -19,27 +19,22 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import follow_up, host_shrink, journal, retention
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.totals import (
-    CanaryStats,
     FailureGroup,
     FollowUp,
     PendingJob,
     Totals,
-    quantity,
     read_totals,
 )
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
 
-FIRST_BATCH = 50
-"""Size of the first batches. It doubles with each rotation, so even a short campaign runs every combination."""
-CANARY_SEEDS = 3
-CANARY_HOSTS_TRIES, CANARY_SIMULATED = 3, 9
+CANARY_TRIES = 3
 """Maximum number of runs in which to look for the canary at first."""
 EXPECTED_BYTES = 8 << 20
 """Disk space that a job is assumed to need, until one needs more."""
@@ -131,7 +126,7 @@ class CampaignState:
         return f"the campaign keeps {used / MB:.0f} MB, and may keep {limit_mb:g} MB" if is_over else ""
 
     def _job_bytes(self) -> int:
-        return max([EXPECTED_BYTES, *self.totals.largest.values()])
+        return max(EXPECTED_BYTES, self.totals.largest_bytes)
 
     def free(self) -> int:
         disk = os.statvfs(self.folder)
@@ -148,51 +143,41 @@ class CampaignState:
         turns = (nth_combination(self.plan, worker, number) for number in numbers)
         return next(turn for turn in turns if turn.target not in too_long)
 
-    def next_run(self, kind: str, worker: str, too_long: Collection[str] = ()) -> PendingJob:
+    def next_run(self, worker: str, too_long: Collection[str] = ()) -> PendingJob:
         """Plan a worker's next run.  The targets in `too_long`, which must not be all, lose their turns."""
-        count = self.totals.jobs.get(kind, 0) + 1
-        name = f"{kind[0]}{count:05}"
+        count = self.totals.planned + 1
+        name = f"h{count:05}"
         aborted = (job for job in self.totals.aborted.values() if job.worker == worker and job.target not in too_long)
         if first := next(aborted, None):
             job = msgspec.structs.replace(first, id=name, replaces=first.id)
         else:
-            job = self._new_run(Job(name, kind, worker), count, too_long)
+            job = self._new_run(Job(name, "hosts", worker), count, too_long)
         self.append("plan", job=msgspec.to_builtins(job))
         return self.totals.pending[job.id]
 
     def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
-        """Fill in what this job runs.  It is the `count`th of its kind."""
-        totals, plan, kind, worker = self.totals, self.plan, job.kind, job.worker
-        canary = self._canary(kind, worker)
+        """Fill in what this job runs.  It is the `count`th run."""
+        totals, plan, worker = self.totals, self.plan, job.worker
+        canary = self._canary(worker)
         canary = None if canary and canary.target in too_long else canary
         combination = canary or self._next_turn(worker, too_long)
         job.target, job.servers, job.fault_set = combination
         target = plan.target(combination.target)
         job.system, job.bug = target.system_name, target.ensemble.bug
-        if kind == "hosts":
-            job.seed = plan.seed + count
-            job.prefer = () if canary else tuple(totals.pairs[job.target].rarest(job.fault_set, job.seed))
-        else:
-            rounds = totals.assigned.get(worker, 0) // len(combinations(plan, worker))
-            job.seed, job.seeds = plan.seed + totals.seeds, min(plan.simulator.batch, FIRST_BATCH << rounds)
-            job.guided = plan.simulator.search == "guided" and not canary
+        job.seed = plan.seed + count
+        job.prefer = () if canary else tuple(totals.pairs[job.target].rarest(job.fault_set, job.seed))
         if canary:
             job.canary, job.bug = True, plan.canary.bug
-            if kind == "simulate":
-                job.seeds = CANARY_SEEDS
         return job
 
-    def _canary(self, kind: str, worker: str) -> Combination | None:
+    def _canary(self, worker: str) -> Combination | None:
         """The combination in which to run the canary, if it is due."""
-        backend = HOSTS if kind == "hosts" else SIMULATOR
-        if any(pending.job.canary and pending.job.kind == kind for pending in self.totals.pending.values()):
+        if any(pending.job.canary for pending in self.totals.pending.values()):
             return None
-        stats = self.totals.canary.get(backend, CanaryStats())
-        if backend == HOSTS and (stats.runs or stats.harness) and self.in_first_round(worker):
+        stats = self.totals.canary
+        if (stats.runs or stats.harness) and self.in_first_round(worker):
             return None  # its further tries must not keep a target from its first run
-        short_batch = min(FIRST_BATCH, self.plan.simulator.batch)
-        tries, every = (CANARY_HOSTS_TRIES, 1) if backend == HOSTS else (CANARY_SIMULATED, short_batch)
-        if stats.runs >= tries if not stats.detected else stats.since < self.plan.canary.every * every:
+        if stats.runs >= CANARY_TRIES if not stats.detected else stats.since < self.plan.canary.every:
             return None
         names = {target.name: target.system_name for target in self.plan.targets}
         ours = [
@@ -225,7 +210,7 @@ class CampaignState:
         for name, repeat in self.totals.repeats.items():
             if not repeat.word and name not in planned:
                 job = msgspec.structs.replace(repeat.job, repeats=name, attempt=repeat.job.attempt + 1, replaces="")
-                self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}"))
+                self._plan(msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}"))
         confirming = {pending.job.confirms for pending in self.totals.pending.values()}
         for name, (fast, suspected) in self.totals.confirmations.open.items():
             if name not in confirming:
@@ -234,24 +219,18 @@ class CampaignState:
     def _plan_confirmation(self, fast: Job, folder: str) -> None:
         target = self.plan.target(fast.target).original
         job = msgspec.structs.replace(fast, target=target, confirms=fast.id, run=folder, repeats="", replaces="")
-        self._plan(msgspec.structs.replace(job, id=f"h{self.totals.jobs['hosts'] + 1:05}", attempt=1))
+        self._plan(msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}", attempt=1))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         label = f"{job.target}, {job.servers} servers, fault set {job.fault_set}"
         label = f"canary {job.bug}" if job.canary else f"{label}, bug {job.bug}" if job.bug else label
-        if job.kind == "hosts":
-            problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
-            label += f", repeats {job.repeats}" if job.repeats else ""
-            label += f", repeats {job.confirms} at your own settings" if job.confirms else ""
-            label += f", in place of {job.replaces}" if job.replaces else ""
-            verdict = "lost" if outcome.lost else outcome.word
-            verdict += ", so it is repeated" if job.id in self.totals.repeats else ""
-            self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
-        else:
-            counts = ((outcome.valid, "valid"), (outcome.invalid, "invalid"), (outcome.unknown, "unknown"))
-            verdicts = [f"{count} {verdict}" for count, verdict in counts if count]
-            size = quantity(job.seeds, "guided run" if job.guided else "seed")
-            self._log(f"{job.id}  {size} from {job.seed}  {label}: {', '.join(verdicts)}")
+        problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
+        label += f", repeats {job.repeats}" if job.repeats else ""
+        label += f", repeats {job.confirms} at your own settings" if job.confirms else ""
+        label += f", in place of {job.replaces}" if job.replaces else ""
+        verdict = "lost" if outcome.lost else outcome.word
+        verdict += ", so it is repeated" if job.id in self.totals.repeats else ""
+        self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
 
     def follow_up(self, group: FailureGroup) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""

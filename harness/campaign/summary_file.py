@@ -1,14 +1,11 @@
 """`summary.json`: a campaign's results for programs.
 
-`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.  Times are
-never mixed: `without_leader` and `elections` are null for a backend on which several systems were measured.
+`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.
 """
 
 from __future__ import annotations
 
-import math
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -16,20 +13,15 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign.by_system import SystemResult, damage
-from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.coverage import Histogram
 from onethrone.harness.campaign.failure_details import FailureDetails, SmallestCase
-from onethrone.harness.campaign.journal import BACKENDS
 from onethrone.harness.campaign.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
-from onethrone.harness.campaign.plan import CampaignPlan, simulator_settings
+from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.results import CampaignResults
 from onethrone.harness.campaign.totals import FailureGroup, RepeatedRun, RunCounts, Totals
 from onethrone.harness.campaign.verdict import CampaignVerdict
-from onethrone.harness.common import files
-from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.results import version
-from onethrone.harness.results.folder import resolve
-from onethrone.harness.simulator import coverage_points
 
 
 def summary(results: CampaignResults) -> dict[str, Any]:
@@ -61,10 +53,8 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "reported_errors": _reported_errors(aggregate),
         **_runs(plan, totals, aggregate),
         **_covered(aggregate, plan.kinds()),
-        **_times(aggregate),
         "slowest": [
-            {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run}
-            | {"backend": total.backend, "target": total.target, "rerun": _rerun_command(campaign, plan, slow)}
+            {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run, "target": total.target}
             for total in aggregate.by_system
             for slow in total.coverage.slowest
         ],
@@ -77,7 +67,6 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
     return {
         "system": system.name,
         "target": system.target,
-        "backend": system.backend,
         "speedup": system.speedup,
         "verdict": system.word,
         "outcome": system.outcome,
@@ -140,26 +129,12 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
 
 
 def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
-    covered = aggregate.of(system.backend, system.target).coverage
+    covered = aggregate.of(system.target).coverage
     return {
         "faults": covered.verified(),
         "faults_by_kind": covered.faults,
         "without_leader": _distribution(covered.without_leader()),
         "elections": {after: _distribution(times) for after, times in covered.elections.items()},
-    }
-
-
-def _times(aggregate: OutcomeSum) -> dict[str, Any]:
-    measured = [total for total in aggregate.by_system if total.coverage.elections]
-    backends = [total.backend for total in measured]
-    only = dict.fromkeys(BACKENDS, Coverage())
-    only |= {total.backend: total.coverage for total in measured if backends.count(total.backend) == 1}
-    return {
-        "without_leader": {backend: _distribution(covered.without_leader()) for backend, covered in only.items()},
-        "elections": [
-            {"after": after, **{backend: _distribution(only[backend].elections.get(after)) for backend in BACKENDS}}
-            for after in sorted({after for covered in only.values() for after in covered.elections})
-        ],
     }
 
 
@@ -172,20 +147,16 @@ def _distribution(times: Histogram | None) -> dict[str, Any] | None:
 
 def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str, Any]:
     return {
-        "runs": {backend: _counts(totals.of(backend=backend)) for backend in BACKENDS},
-        "canary": {
-            backend: {"bug": plan.canary.bug, "runs": stats.runs, "found": stats.detected}
-            for backend, stats in sorted(totals.canary.items())
-        },
+        "runs": _counts(totals.overall),
+        "canary": {"bug": plan.canary.bug, "runs": totals.canary.runs, "found": totals.canary.detected},
         "targets": [
             {
-                "backend": backend,
                 "target": target,
                 "fault_set": fault_set,
                 "bug": totals.planted.get(target, ""),
                 **_counts(counts),
             }
-            for (backend, target, fault_set), counts in sorted(totals.by_target.items())
+            for (target, fault_set), counts in sorted(totals.by_target.items())
         ],
         "rows_left_out": aggregate.rows_left_out,
         "unknowns": [_problem(problem) for problem in aggregate.unknowns],
@@ -228,44 +199,16 @@ def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
 
 def _covered(aggregate: OutcomeSum, kinds: list[str]) -> dict[str, Any]:
     """The coverage of the whole campaign."""
-    both, by_backend = aggregate.coverage(), {backend: aggregate.coverage(backend) for backend in BACKENDS}
-    faults, victims, _ = coverage.reachable(kinds)
-    points = aggregate.coverage_points
+    covered = aggregate.coverage()
     return {
-        "faults": both.verified(),
-        "epochs": both.epochs,
-        "states_seen": len(both.states),
-        "faults_by_kind": _matrix(faults, {backend: covered.faults for backend, covered in by_backend.items()}),
-        "victims": _matrix(victims, {backend: covered.victims for backend, covered in by_backend.items()}),
-        "partitions": {
-            shape: {
-                side: {backend: by_backend[backend].partitions.get(shape, {}).get(side, 0) for backend in BACKENDS}
-                for side in sorted(sides)
-            }
-            for shape, sides in sorted(both.partitions.items())
-        },
-        "coverage_points": dict(sorted(points.items(), key=lambda item: item[1])),
-        "never_reached": coverage.unreached(both, kinds)
-        | {"coverage_points": coverage_points.unreached(points) if points else []},
+        "faults": covered.verified(),
+        "epochs": covered.epochs,
+        "states_seen": len(covered.states),
+        "faults_by_kind": covered.faults,
+        "victims": covered.victims,
+        "partitions": covered.partitions,
+        "never_reached": coverage.unreached(covered, kinds),
     }
-
-
-def _matrix(expected: coverage.Table, tables: dict[str, coverage.Table]) -> dict[str, Any]:
-    """Kinds of fault by target or state.  A cell is None if it was neither expected nor reached."""
-    sources = [expected, *tables.values()]
-    columns = dict.fromkeys(column for table in sources for counts in table.values() for column in counts)
-
-    def cell(kind: str, column: str) -> dict[str, int] | None:
-        counts = {backend: table.get(kind, {}).get(column, 0) for backend, table in tables.items()}
-        both = sum(counts.values())
-        return counts | {"both": both, "shade": shade(both)} if both or column in expected.get(kind, {}) else None
-
-    return {kind: {column: cell(kind, column) for column in columns} for table in sources for kind in table}
-
-
-def shade(count: int) -> int:
-    """How dark a cell with this count is, from 0 to 5.  It is in the summary because version 0.1 had it there."""
-    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
 
 
 def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
@@ -299,7 +242,7 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
     """The result of a replay or a shrink, from the journal; None if there is none yet."""
     if result is None:
         return None
-    names = {"words": "message", "story": "narrative", "why": "explanation"}
+    names = {"words": "message", "story": "narrative"}
     defaults = {"message": "", "narrative": "", "folder": "", "test": ""}
     return defaults | {names.get(key, key): value for key, value in result.items()}
 
@@ -320,30 +263,6 @@ def _counts(counts: RunCounts) -> dict[str, Any]:
 def _problem(problem: RunProblem) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(problem)
     return fields | {"at": time_of_day(problem.at), "why": visible(problem.why.strip())}
-
-
-def _rerun_command(campaign: Path, plan: CampaignPlan, election: coverage.SlowElection) -> str:
-    """The command that repeats a simulated run, or "" if none can.  Saves the run's inputs in the campaign's folder."""
-    if election.fault_set not in plan.fault_sets or all(target.name != election.target for target in plan.targets):
-        return ""
-    from onethrone.harness.simulator.parameters import draw_parameters
-    from onethrone.harness.simulator.run import schedule_for_seed
-    from onethrone.harness.simulator.simulated_run import INPUTS, RunInputs
-
-    folder = campaign / "slowest" / str(election.seed)
-    if folder.is_symlink() or folder.parent.is_symlink():  # the folder may come from anybody
-        return ""
-    if not (folder / INPUTS).exists():
-        parameters = draw_parameters(election.seed, plan.fault_sets[election.fault_set])
-        simulation = simulator_settings(plan, plan.target(election.target), election.servers)
-        schedule, simulation = schedule_for_seed(election.seed, election.servers, simulation, parameters)
-        if coverage.checksum(schedule) != election.drawn:
-            return ""
-        folder.mkdir(parents=True, exist_ok=True)
-        files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
-        inputs = RunInputs(election.seed, election.servers, "", simulation, parameters)
-        files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
-    return rerun_command(resolve(folder))
 
 
 def date(at: float) -> str:

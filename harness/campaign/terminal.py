@@ -25,26 +25,26 @@ _HEADINGS = (
 def status(plan: CampaignPlan, totals: Totals) -> str:
     """A line for each system, such as "etcd 3.4.23: 12 valid, 1 invalid (running h00014)"."""
     names, lines = by_system.names(plan, totals), []
-    for (backend, target), counts in sorted(by_system.counts(plan, totals).items(), key=lambda item: item[0][::-1]):
+    for target, counts in sorted(by_system.counts(plan, totals).items()):
         numbers = {word: getattr(counts, word) for word in ("valid", "invalid", "unknown", "unconfirmed")}
         verdicts = ", ".join(f"{count:,} {word}" for word, count in numbers.items() if count) or "no result yet"
-        doing = ", ".join(dict.fromkeys(_activities(totals, backend, target)))
-        name = by_system.label(names[target], backend, by_system.speedups(plan).get(target, 1))
+        doing = ", ".join(dict.fromkeys(_activities(totals, target)))
+        name = by_system.label(names[target], by_system.speedups(plan).get(target, 1))
         lines.append(f"{name}: {verdicts} ({doing})" if doing else f"{name}: {verdicts}")
     more = [f"and {len(lines) - SHOWN_MAX} more"] if len(lines) > SHOWN_MAX else []
     waiting = [f"waiting for room: {totals.no_room}"] if totals.no_room else []
     return "\n".join([*lines[:SHOWN_MAX], *more, *waiting])
 
 
-def _activities(totals: Totals, backend: str, target: str) -> Iterator[str]:
+def _activities(totals: Totals, target: str) -> Iterator[str]:
     jobs = [pending.job for pending in totals.pending.values() if pending.started]
-    runs = [job for job in jobs if job.is_run and (job.backend, job.target) == (backend, target)]
+    runs = [job for job in jobs if job.is_run and job.target == target]
     if ids := [job.id for job in runs if not job.canary]:
         yield f"running {ids[0]}" + (f" and {len(ids) - 1} more" if ids[1:] else "")
     for job in jobs:
         if job.canary and job in runs:
             yield "self-test"
-        elif job.kind == "shrink" and (group := totals.group(job.group)) and (backend, target) in group.occurrences:
+        elif job.kind == "shrink" and (group := totals.group(job.group)) and target in group.occurrences:
             yield f"shrinking {job.group}"
 
 

@@ -15,12 +15,12 @@ from typing import Any, Literal, NamedTuple, Self
 
 import msgspec
 
-from onethrone.checker.summary import Untestable
+from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.coverage import add_counts
 from onethrone.harness.campaign.fast_findings import Confirmations
-from onethrone.harness.campaign.journal import HOSTS, Amount, Job, Measure, RunsOfJob, UnixTime, job_of
+from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.campaign.preference import PairCounts
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
@@ -35,7 +35,7 @@ GAP_S = 120.0
 
 
 class RunCounts(Tally):
-    """The journal's record of a counted run or batch, or a sum of such records."""
+    """The journal's record of a counted run, or a sum of such records."""
 
     harness: RunsOfJob = 0
     """Number of runs in which the harness failed."""
@@ -50,7 +50,7 @@ class RunCounts(Tally):
     given_up: str = ""
     """Why it was lost, if that was its seed's last attempt."""
     notable: list[Failure] = msgspec.field(default_factory=list)
-    """Failures that showed something new for their group, target and backend: the first, or one with another code."""
+    """Failures that showed something new for their group and target: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
     pairs: list[str] | None = None
@@ -65,7 +65,7 @@ class RunCounts(Tally):
 
 
 class CountedJob(NamedTuple):
-    """A run or a batch, and the Unix time at which it was counted."""
+    """A run, and the Unix time at which it was counted."""
 
     at: float
     job: Job
@@ -94,7 +94,7 @@ def shelf_of(job: Job, runs: RunCounts) -> Shelf:
 
 
 class Occurrences(msgspec.Struct):
-    """The runs of one target, on one backend, that belong to a failure group."""
+    """The runs of one target that belong to a failure group."""
 
     runs: int = 0
     notable: list[Failure] = []
@@ -116,18 +116,15 @@ class FailureGroup(msgspec.Struct):
     fault_set: str
     at: float
     """When it was counted, in seconds since 1970."""
-    runs: dict[str, int] = {}
-    """Number of runs, by backend."""
-    saved: int = 0
-    """Number of saved runs."""
+    runs: int = 0
     folders: list[str] = []
-    """Some of those that are still on disk."""
+    """Some of its runs that are still on disk."""
     follow_ups: dict[str, dict[str, Any]] = {}
     """The results of replay and shrink: see `FollowUp`."""
     worker: str = ""
     """Where the first failure happened."""
-    occurrences: dict[tuple[str, str], Occurrences] = {}
-    """By backend and target."""
+    occurrences: dict[str, Occurrences] = {}
+    """By target."""
 
 
 class PendingJob(msgspec.Struct):
@@ -177,7 +174,7 @@ class LostRuns:
 
 
 class CanaryStats(msgspec.Struct):
-    """The canary's results on one backend."""
+    """The canary's results."""
 
     runs: int = 0
     detected: int = 0
@@ -186,7 +183,7 @@ class CanaryStats(msgspec.Struct):
     failing: int = 0
     """Those of `harness` since the canary was last detected."""
     since: int = 0
-    """Ordinary runs on this backend since the canary was last detected."""
+    """Ordinary runs since the canary was last detected."""
 
     def add(self, runs: RunCounts) -> None:
         """Count a job of the canary."""
@@ -216,7 +213,6 @@ class FollowUp(msgspec.Struct):
     narrative: str = msgspec.field(default="", name="story")
     folder: str = ""
     test: str = ""
-    explanation: list[str] = msgspec.field(default_factory=list, name="why")
     faults: Amount = 0
     faults_before: Amount = 0
     servers: Amount = 0
@@ -277,10 +273,10 @@ class Totals:
     """Total time that sessions waited for room.  It is not part of `active_s`."""
 
     def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
-        """`on_count` receives each run and batch, for a reader that needs more than their sums."""
+        """`on_count` receives each run, for a reader that needs more than their sums."""
         self._on_count = on_count
-        self.by_target: dict[tuple[str, str, str], RunCounts] = {}
-        """By backend, target and fault set.  Every other sum of runs is made of these (`of`)."""
+        self.by_target: dict[tuple[str, str], RunCounts] = {}
+        """By target and fault set.  Every other sum of runs is made of these (`of`)."""
         self.planted: dict[str, str] = {}
         """Target -> the bug that its runs had."""
         self.systems: dict[str, str] = {}
@@ -291,7 +287,7 @@ class Totals:
         """By target."""
         self.kinds: dict[str, list[str]] = {}
         """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
-        self.canary: dict[str, CanaryStats] = {}
+        self.canary = CanaryStats()
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
         self.pending: dict[str, PendingJob] = {}
@@ -303,18 +299,16 @@ class Totals:
         """By id, the aborted runs on hosts that have not been planned again."""
         self.assigned: dict[str, int] = {}
         """Worker -> number of combinations assigned to it."""
-        self.jobs: dict[str, int] = {}
-        """Kind -> number of planned runs and batches."""
-        self.seeds = 0
-        """Number of seeds assigned to the simulator."""
-        self.sizes: dict[tuple[str, str], set[int]] = {}
-        """By backend and target, the numbers of servers in its completed runs."""
+        self.planned = 0
+        """Number of planned runs."""
+        self.sizes: dict[str, set[int]] = {}
+        """By target, the numbers of servers in its completed runs."""
         self.kept: dict[str, KeptRun] = {}
         """By job id, in the order in which they were counted."""
         self.kept_bytes = 0
         """Size of everything that is still on disk."""
-        self.largest: dict[str, int] = {}
-        """Kind -> the most bytes that one job of it left."""
+        self.largest_bytes = 0
+        """The most that one run left."""
         self.active_s = 0.0
         """Total length of all sessions."""
         self.started_at = 0.0
@@ -371,6 +365,8 @@ class Totals:
                 runs = msgspec.convert(entry["runs"], RunCounts)
                 self._count(job, runs, at)
                 self._on_count(CountedJob(at, job, runs))
+            elif job.kind == journal.OLD_BATCH:
+                self._count_old_batch(job, msgspec.convert(entry["runs"], RunCounts), at)
             elif group := self.group(job.group):
                 self.kept_bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
                 group.follow_ups[job.kind] = entry["said"]
@@ -395,22 +391,18 @@ class Totals:
     def _plan(self, job: Job) -> None:
         self.pending[job.id] = PendingJob(job)
         if job.is_run:
-            self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
+            self.planned += 1
             self.aborted.pop(job.replaces, None)
             if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
-                self.seeds += job.seeds if job.kind == "simulate" else 0
-                if job.kind == "hosts":
-                    self.pairs[job.target].plan(job.prefer)
+                self.pairs[job.target].plan(job.prefer)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
-        self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
+        self.largest_bytes = max(self.largest_bytes, runs.bytes)
         self.kept_bytes += runs.bytes
-        if job.backend == HOSTS and runs.bytes:
+        if runs.bytes:
             self.kept[job.id] = KeptRun(job.target, shelf_of(job, runs), runs.bytes)
-        canary = (
-            self.canary.setdefault(job.backend, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
-        )
+        canary = self.canary if registry.is_simulated(job.system) else CanaryStats()
         worker = self.workers.setdefault(job.worker, WorkerStats())
         worker.harness += runs.harness
         if job.canary:
@@ -422,14 +414,19 @@ class Totals:
             self.planted[job.target] = job.bug
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
-        self.by_target.setdefault((job.backend, job.target, job.fault_set), RunCounts()).add(runs)
+        self.by_target.setdefault((job.target, job.fault_set), RunCounts()).add(runs)
         if runs.pairs is not None:
             self.pairs[job.target].count(runs.pairs)
         self._count_repeats(job, runs)
         self._count_failures(job, runs, at)
         if runs.completed > runs.harness:
-            self.sizes.setdefault((job.backend, job.target), set()).add(job.servers)
+            self.sizes.setdefault(job.target, set()).add(job.servers)
         self._count_suspected(job, runs)
+
+    def _count_old_batch(self, job: Job, runs: RunCounts, at: float) -> None:
+        """Its verdicts count, so that no failure is lost.  Its times and its canary say nothing about hosts."""
+        if not job.canary:
+            self._count(job, msgspec.structs.replace(runs, seconds=0.0, longest=LongestTimes()), at)
 
     def _count_repeats(self, job: Job, runs: RunCounts) -> None:
         if runs.repeat or runs.given_up:
@@ -438,7 +435,7 @@ class Totals:
             self.repeats[job.id] = RepeatedRun(job, runs)
         if job.repeats and not runs.aborted:
             self._replace(job, runs)
-        elif job.backend == HOSTS and runs.aborted and not job.is_repeat:
+        elif runs.aborted and not job.is_repeat:
             self.aborted[job.id] = job
 
     def _count_suspected(self, job: Job, runs: RunCounts) -> None:
@@ -446,7 +443,7 @@ class Totals:
         if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
             fast, result = self.confirmations.settle(job.confirms, runs.codes)
             if not runs.unknown:
-                self.by_target[fast.backend, fast.target, fast.fault_set].suspected += result
+                self.by_target[fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
         for failure in runs.new:
@@ -457,10 +454,9 @@ class Totals:
         for key, count in runs.groups.items():
             if group := self.groups.get(key):
                 folders = runs.saved.get(key, [])
-                group.runs[job.backend] = group.runs.get(job.backend, 0) + count
-                group.saved += len(folders)
+                group.runs += count
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
-                seen = group.occurrences.setdefault((job.backend, job.target), Occurrences())
+                seen = group.occurrences.setdefault(job.target, Occurrences())
                 seen.runs += count
                 seen.damage_known += count if runs.damage.get(key) else 0
                 add_counts(seen.damage, runs.damage.get(key, {}))
@@ -481,7 +477,7 @@ class Totals:
             cause = [*outcome.harness, *outcome.unknowns][0].why
             runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
-        if job.kind == "hosts" and outcome.coverage.faults:
+        if outcome.coverage.faults:
             runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
         runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
@@ -497,7 +493,7 @@ class Totals:
         known = {
             (key, code, bool(failure.folder))
             for key, group in self.groups.items()
-            for failure in group.occurrences.get((job.backend, job.target), Occurrences()).notable
+            for failure in group.occurrences.get(job.target, Occurrences()).notable
             for code in ("", *failure.codes)
         }
         notable = []
@@ -514,7 +510,7 @@ class Totals:
         if repeat is None or repeat.word:
             raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
         repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
-        counts = self.by_target[HOSTS, repeat.job.target, repeat.job.fault_set]
+        counts = self.by_target[repeat.job.target, repeat.job.fault_set]
         counts.unknown -= repeat.first.unknown
         counts.harness -= repeat.first.harness
 
@@ -523,11 +519,11 @@ class Totals:
         """The sum of all runs."""
         return self.of()
 
-    def of(self, *, backend: str | None = None, target: str | None = None) -> RunCounts:
-        """The sum of the runs on this backend, and of this target.  None stands for all."""
+    def of(self, target: str | None = None) -> RunCounts:
+        """The sum of the runs of this target.  None stands for all."""
         total = RunCounts()
-        for (its_backend, its_target, _), runs in self.by_target.items():
-            if backend in (None, its_backend) and target in (None, its_target):
+        for (its_target, _), runs in self.by_target.items():
+            if target in (None, its_target):
                 total.add(runs)
         return total
 

@@ -17,11 +17,9 @@ from typing import Literal, NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and
-from onethrone.harness.campaign import by_system
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.by_system import SystemResult
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import HOSTS
 from onethrone.harness.campaign.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.plan import CampaignPlan, Target
 from onethrone.harness.campaign.totals import Totals
@@ -61,7 +59,7 @@ def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: Camp
     twins: dict[str, list[SystemResult]] = {}
     for row in verdict.systems:
         if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
-            twins.setdefault(by_system.label(row.name, row.backend, 1), []).append(row)
+            twins.setdefault(row.name, []).append(row)
     untested = {
         system: list(_of_system(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
         for system, rows in twins.items()
@@ -101,7 +99,7 @@ def _of_system(
 ) -> Iterator[_Item]:
     untestable, covered = rows[0].untestable, Coverage()
     for row in rows:
-        covered.add(outcomes.of(row.backend, row.target).coverage)
+        covered.add(outcomes.of(row.target).coverage)
     has_runs = any(row.counts.completed for row in rows)
     if has_runs:
         yield from _runs(plan, target, rows, totals)
@@ -109,7 +107,7 @@ def _of_system(
         yield "everything", "", _NO_RUN
     yield from (("fault", kind, why) for kind, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
-    planned = (rows[0].backend == HOSTS and totals.kinds.get(target.name)) or set().union(*fault_sets)
+    planned = totals.kinds.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
     yield from (("promise", name, why) for name, why in untestable.promises.items())
     if tested := _tested(rows, verdict):
@@ -119,18 +117,17 @@ def _of_system(
 
 
 def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
-    backend = rows[0].backend
     yield from (
         ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
     )
     if all(row.speedup > 1 for row in rows):
         yield "timeouts", "your own", TOO_SHORT if target.twin_of else "not in the plan"
-    ran = {size for row in rows for size in totals.sizes.get((backend, row.target), ())}
+    ran = {size for row in rows for size in totals.sizes.get(row.target, ())}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):
-        yield "size", str(size), _NO_RUN if backend != HOSTS or size in fitting else "there are too few hosts"
+        yield "size", str(size), _NO_RUN if size in fitting else "there are too few hosts"
     for name in plans.fault_sets_of(plan, target):
-        counts = [totals.by_target.get((backend, row.target, name)) for row in rows]
+        counts = [totals.by_target.get((row.target, name)) for row in rows]
         if not any(runs and runs.completed for runs in counts):
             yield "fault set", name, _NO_RUN
 

@@ -5,7 +5,7 @@ Invalid beats unknown beats valid.
 *   *Invalid*: a run broke a promise, in a target that expects no violation. With `fail_on_reported_errors`, also a run
     whose servers reported errors.
 *   *Unknown*: nothing ran; a run is unknown; many runs were lost; a worker or a target completed no run; the
-    canary was not detected on a backend that the plan uses; a target that plants a bug, or expects a violation, showed
+    canary was not detected; a target that plants a bug, or expects a violation, showed
     none; the harness has failed in the canary's runs since it was last detected; or the campaign stopped early.
     So is a campaign with the default faults in which no run of some system judged a failover.
 *   *Valid*: none of these.
@@ -27,10 +27,9 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid, format_duration
 from onethrone.checker.summary import Summary, append_sentences
 from onethrone.harness.campaign import by_system
-from onethrone.harness.campaign.by_system import WHERE, SystemFailure, SystemResult
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR
+from onethrone.harness.campaign.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.plan import CampaignPlan
-from onethrone.harness.campaign.totals import TIME_UP, CanaryStats, FailureGroup, Totals, WorkerStats, quantity
+from onethrone.harness.campaign.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
 from onethrone.harness.common import exit_codes
 
 _ERRORS_FAIL = "The plan counts these as failures."
@@ -48,14 +47,14 @@ class CampaignVerdict:
     summary: Summary
     doubts: tuple[str, ...]
     """Why the verdict is unknown, or would be if nothing were broken."""
-    canary_missed: tuple[str, ...]
-    """Backends on which the canary was not detected, so real bugs may be missed there."""
+    canary_missed: bool
+    """Whether the canary was not detected, so that real bugs may be missed."""
     harness_failed: int
     """Runs that failed in the harness, the canary's among them."""
     groups: tuple[FailureGroup, ...]
     """Groups of failing runs: unexpected ones first, then violations of safety, then the most frequent."""
     systems: tuple[SystemResult, ...]
-    """Each system on each backend, the failed ones first."""
+    """Each system, the failed ones first."""
     failures: tuple[SystemFailure, ...]
     """Distinct failures, the worst first."""
     expected: frozenset[str]
@@ -91,7 +90,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
             group.target in expected,
             bool(group.failure.signature.bug),
             rank(group.failure.signature.promise),
-            -sum(group.runs.values()),
+            -group.runs,
         ),
     )
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
@@ -108,7 +107,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         summary,
         doubts,
         canary_missed,
-        totals.overall.harness + sum(stats.harness for stats in totals.canary.values()),
+        totals.overall.harness + totals.canary.harness,
         tuple(groups),
         tuple(systems),
         tuple(failures),
@@ -117,32 +116,12 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     )
 
 
-def workers_of(plan: CampaignPlan) -> dict[str, str]:
-    """Every worker of the plan, and its name in messages."""
-    workers = {ensemble: f"the ensemble {ensemble}" for ensemble in plan.hosts.ensembles}
-    return workers | ({SIMULATOR: "the simulator"} if plan.simulator.processes else {})
+def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
+    has_canary = any(target.system_name == plan.canary.system for target in plan.targets)
+    return has_canary and not totals.canary.detected
 
 
-def _canary_missed(plan: CampaignPlan, totals: Totals) -> tuple[str, ...]:
-    used = {HOSTS: bool(plan.hosts.ensembles), SIMULATOR: bool(plan.simulator.processes)}
-    ours = {
-        backend
-        for backend in used
-        if any(backend in target.on and target.system_name == plan.canary.system for target in plan.targets)
-    }
-    return tuple(
-        backend
-        for backend in used
-        if used[backend]
-        and backend in ours
-        and plan.canary.bug
-        and not totals.canary.get(backend, CanaryStats()).detected
-    )
-
-
-def _doubts(
-    plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: tuple[str, ...]
-) -> Iterator[str]:
+def _doubts(plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool) -> Iterator[str]:
     stopped = [] if totals.stop_reason in (None, "", TIME_UP) else [f"it stopped early: {totals.stop_reason}"]
     if stopped and totals.no_room:  # the other doubts follow from it
         yield stopped.pop()
@@ -161,14 +140,11 @@ def _doubts(
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))
     yield from stopped
-    uncounted = sum(pending.started and pending.job.kind == "simulate" for pending in totals.pending.values())
-    if totals.stop_reason == TIME_UP and uncounted:
-        yield f"{quantity(uncounted, 'batch was', 'batches were')} started and not counted"
 
 
 def _loss_doubts(totals: Totals) -> Iterator[str]:
     lost, repeats = totals.lost, totals.repeats.values()
-    count, started = lost.causes.total(), totals.of(backend=HOSTS).completed + sum(bool(each.by) for each in repeats)
+    count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
         cause, times = lost.causes.most_common(1)[0]
         yield f"{count:,} of {started:,} runs were lost, {'each' if times == count else times} because {cause}"
@@ -180,11 +156,11 @@ def _loss_doubts(totals: Totals) -> Iterator[str]:
 
 
 def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
-    for worker, name in workers_of(plan).items():
+    for worker in plan.hosts.ensembles:
         stats = totals.workers.get(worker, WorkerStats())
         if not stats.judged:
             failed = f": {quantity(stats.harness, 'try', 'tries')} failed in the harness" if stats.harness else ""
-            yield f"{name} completed no run{failed}"
+            yield f"the ensemble {worker} completed no run{failed}"
 
 
 def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
@@ -202,15 +178,13 @@ def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str])
             yield f"target {target.name!r} completed no run"
 
 
-def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: tuple[str, ...]) -> Iterator[str]:
-    for backend, where in WHERE.items():
-        stats = totals.canary.get(backend, CanaryStats())
-        if backend in canary_missed:
-            runs = quantity(stats.runs, "run")
-            yield f"bugs may be missed {where}: the planted test bug {plan.canary.bug} was not detected in {runs}"
-        elif stats.failing:  # a canary that is due is retried, so no other run shows that hosts died
-            runs = quantity(stats.failing, "run")
-            yield f"the harness failed {where} in {runs} of the planted test bug since it was last detected"
+def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
+    if canary_missed:
+        runs = quantity(totals.canary.runs, "run")
+        yield f"bugs may be missed: the planted test bug {plan.canary.bug} was not detected in {runs}"
+    elif totals.canary.failing:  # a canary that is due is retried, so no other run shows that hosts died
+        runs = quantity(totals.canary.failing, "run")
+        yield f"the harness failed in {runs} of the planted test bug since it was last detected"
 
 
 def _summary(

@@ -219,11 +219,9 @@ def _start(options: _Options) -> int:
     for line in speeds:
         progress.log(line)
     for target in expected.targets:
-        if target.hosts:
-            progress.log(forecast.summary(target))
-    if plan.hosts.ensembles:
-        with progress.as_current():
-            plan = _checked_on_hosts(plan, options.results, progress.log)
+        progress.log(forecast.summary(target))
+    with progress.as_current():
+        plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options)
 
@@ -232,7 +230,7 @@ def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
     """Raise UsageError if the cluster of --scheduler is out of reach, or of no use to this plan."""
     if not options.scheduler:
         return
-    if not (mirror.lab_plan(plan).hosts.ensembles or plan.simulator.processes):
+    if not mirror.lab_plan(plan).hosts.ensembles:
         raise UsageError(
             "--scheduler: workers make labs, and this campaign runs only on your own hosts",
             remedy="Leave out --scheduler, or add --hosts lab:5.",
@@ -379,7 +377,7 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     run_folder = folders.reopen(folder)
     session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
     log(f"this campaign is saved in {folder}, and its report in {folder / 'report.html'}")
-    if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
+    if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
     with run_folder.in_progress(), progress.task(round(length_s) or None):
         session.run()

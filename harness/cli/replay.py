@@ -59,7 +59,7 @@ def replay(
         same = step_through(
             run,
             server,
-            until=Position(until, "--until") if until else None,
+            until=Position(until) if until else None,
             verbose=step,
             bug=planted_bug,
             write=click.echo,

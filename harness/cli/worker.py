@@ -1,8 +1,6 @@
 """What a child process does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
     run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
-    simulate CAMPAIGN ID      the runs of a batch, each recorded when it finishes
-    save FOLDER               one of them again, into a folder
     judge CAMPAIGN ID HOW     a run on hosts: judge it, and compact it if it passed
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN           the report
@@ -46,15 +44,7 @@ def main(argv: list[str]) -> int:
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
-    if task == "simulate":
-        from onethrone.harness.campaign.batch import simulate
-
-        simulate(campaign, campaign / "runs" / arguments[1])
-    elif task == "save":
-        from onethrone.harness.campaign.batch import save_run
-
-        save_run(Path(arguments[0]))
-    elif task == "judge":
+    if task == "judge":
         from onethrone.harness.campaign.host_run import judge
 
         judge(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))

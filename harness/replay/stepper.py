@@ -27,12 +27,12 @@ Ask = Callable[[str], str]
 class Position:
     """A position in a journal: a run time ("12.5", "12.5s" or "1m"), or a line ("line:812")."""
 
-    def __init__(self, text: str, option: str) -> None:
+    def __init__(self, text: str) -> None:
         self.text = text
         self.line: int | None = None
         self.ns = 0
         if text.startswith("-"):
-            raise UsageError(f"{option} {text!r}: a run begins at 0 s; give a run time from there on, such as 12.5s")
+            raise UsageError(f"--until {text!r}: a run begins at 0 s; give a run time from there on, such as 12.5s")
         try:
             if text.startswith("line:"):
                 self.line = int(text.removeprefix("line:"))
@@ -41,9 +41,9 @@ class Position:
             else:
                 raise ValueError(text)
         except (ValueError, OverflowError):
-            raise UsageError(f"{option} {text!r}: give a run time such as 12.5s, or a line such as line:812") from None
+            raise UsageError(f"--until {text!r}: give a run time such as 12.5s, or a line such as line:812") from None
         if self.line is not None and self.line < 1:
-            raise UsageError(f"{option} {text!r}: a journal's first line is line:1; give that or a later one")
+            raise UsageError(f"--until {text!r}: a journal's first line is line:1; give that or a later one")
 
     def is_before(self, line: int, time: int | None) -> bool:
         """Whether this position lies before the input at `line`, whose run time is `time`."""

@@ -9,7 +9,6 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.campaign.by_system import WHERE
 from onethrone.harness.campaign.figures import MEDIAN_MIN
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.serve.catalog import FILE_MAX, CatalogRow
@@ -21,11 +20,6 @@ CAMPAIGNS_MAX = 20
 SYSTEMS_MAX = 8
 BARS_MIN = 14
 """Minimum number of bars that a chart has room for, so that one bar does not fill it."""
-
-
-class _CountedRuns(msgspec.Struct):
-    runs: int = 0
-    invalid: int = 0
 
 
 class _FailureGroup(msgspec.Struct):
@@ -47,7 +41,8 @@ class _WithoutLeader(msgspec.Struct):
 class _System(msgspec.Struct):
     system: str
     target: str
-    backend: str
+    backend: str = "hosts"
+    """Version 0.4 also had rows of simulated runs."""
     runs: Amount = 0
     invalid: Amount = 0
     without_leader: _WithoutLeader | None = None
@@ -61,7 +56,6 @@ class _System(msgspec.Struct):
 class _Summary(msgspec.Struct):
     """The part of `summary.json` that is shown."""
 
-    runs: dict[str, _CountedRuns] = {}
     groups: list[_FailureGroup] = []
     failures: list[msgspec.Raw] | None = None
     by_system: list[_System] = []
@@ -80,7 +74,7 @@ class CampaignExecution(NamedTuple):
 
     @property
     def runs(self) -> int:
-        return sum(counts.runs for counts in self.summary.runs.values())
+        return sum(system.runs for system in self.summary.by_system)
 
     @property
     def failures(self) -> int:
@@ -144,10 +138,13 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecutio
 
 def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
     """For each system of the latest execution: how often it failed, and how long its elections took."""
-    by_key = [{(each.target, each.backend): each for each in execution.summary.by_system} for execution in executions]
+    by_key = [
+        {each.target: each for each in execution.summary.by_system if each.backend == "hosts"}
+        for execution in executions
+    ]
     dates = [execution.row.date for execution in executions]
     for key, latest in list(by_key[-1].items())[:SYSTEMS_MAX]:
-        systems, name = [each.get(key) for each in by_key], f"{latest.system} {WHERE.get(latest.backend, '')}"
+        systems, name = [each.get(key) for each in by_key], latest.system
         failed = [100 * system.invalid / system.runs if system and system.runs else None for system in systems]
         if any(failed):
             yield _trend(dates, "failures", f"{name}: runs that failed", "%", failed)

@@ -56,8 +56,6 @@ CAMPAIGN = """
 name = "night"
 [hosts]
 ensembles = ["lab:3"]
-[simulator]
-processes = 0
 [[targets]]
 name = "plain"
 servers = [3]

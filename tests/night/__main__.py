@@ -50,13 +50,10 @@ report_s = 10.0
 [hosts]
 ensembles = {ensembles}
 ssh_config = "ssh_config"
-[simulator]
-processes = 0
 [fault_sets]
 short = ["partition", "kill", "stop", "pause"]
 [[targets]]
 servers = [3]
-on = ["hosts"]
 [targets.system.onethrone]
 tick_ms = 200
 max_notification_interval_ms = 500
@@ -253,7 +250,7 @@ class Trial:
         ours = [run for run in counted if not run.canary]
         for word in ("valid", "invalid", "unknown", "aborted"):
             count = sum(run.word == word for run in ours)
-            if summary["runs"]["hosts"][word] != count:
+            if summary["runs"][word] != count:
                 problems.append(
                     f"summary.json counts {summary['runs']['hosts'][word]} {word} runs, the journal {count}"
                 )

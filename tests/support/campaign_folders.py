@@ -16,15 +16,15 @@ from onethrone.checker.vocabulary import RAFT, ZAB
 from onethrone.harness.campaign import forecast, host_run
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import SIMULATOR, SPEC, CampaignJournal, Job, JobSpec
+from onethrone.harness.campaign.journal import SPEC, CampaignJournal, Job, JobSpec
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, SimulatorSection, Target
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import TIME_UP, Case, FollowUp
 from onethrone.nemesis.faults import default_kinds
 from tests.support.paths import RECORDED
 
-PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
+PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
 
 
 def make_failure(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
@@ -38,10 +38,10 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
     journal.write("session", pid=1, length_s=9)
-    _count(journal, _job(1, canary=True, bug="half-quorum"), invalid=1)
+    _count(journal, make_job(1, canary=True, bug="half-quorum"), invalid=1)
     groups: set[str] = set()
     for number, run in enumerate(runs, 2):
-        job = _job(number)
+        job = make_job(number)
         if isinstance(run, Failure) and run.signature.bug:
             job.target, job.bug = "planted", run.signature.bug
         coverage = run if isinstance(run, Coverage) else Coverage()
@@ -58,18 +58,13 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
     return folder
 
 
-def _job(number: int, **fields: Any) -> Job:
-    return Job(f"h{number:05}", "hosts", "lab:3", "plain", 3, "all", number, system="onethrone", **fields)
-
-
 def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
     journal.write("plan", job=msgspec.to_builtins(job))
     journal.write("count", id=job.id, runs=runs)
 
 
-def make_job(number: int, kind: str = "hosts", **fields: Any) -> Job:
-    worker = "lab:3" if kind == "hosts" else SIMULATOR
-    return Job(f"{kind[0]}{number:05}", kind, worker, "plain", 3, "all", number, system="onethrone", **fields)
+def make_job(number: int, **fields: Any) -> Job:
+    return Job(f"h{number:05}", "hosts", "lab:3", "plain", 3, "all", number, system="onethrone", **fields)
 
 
 def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome:
@@ -102,7 +97,7 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
 
 
 TWINS = tuple(
-    Target(name=name + ending, system=name, on=("hosts",), speedup=speedup, twin_of=name if speedup else None)
+    Target(name=name + ending, system=name, speedup=speedup, twin_of=name if speedup else None)
     for name in ("pysyncobj", "etcd")
     for ending, speedup in (("-fast", 5.0), ("", None))
 )
@@ -166,4 +161,4 @@ def judged(state: CampaignState, job: Job, text: str = "", how: str = "complete"
 
 
 def first_run(state: CampaignState) -> Job:
-    return state.next_run("hosts", "lab:3").job
+    return state.next_run("lab:3").job

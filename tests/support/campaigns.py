@@ -17,14 +17,14 @@ from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.series import child
 from tests.support.processes import ONETHRONE
 
+HOSTLESS = str(Path(__file__).with_name("hostless"))
+"""As PYTHONPATH, this replaces the hosts of a campaign with the simulator."""
+
 QUICK = """
 name = "quick"
-report_s = 2.0
 [hosts]
-ensembles = []
-[simulator]
-batch = 6
-limit_s = 40.0
+ensembles = ["lab:3"]
+jobs = 1
 [budget]
 free_mb = 1.0
 [[targets]]

@@ -28,7 +28,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.host_run import run_folder
-from onethrone.harness.campaign.journal import SEEDS, SPEC
+from onethrone.harness.campaign.journal import SPEC
 from onethrone.harness.campaign.launcher import backoff_s
 from onethrone.harness.campaign.plan import CampaignPlan
 from onethrone.harness.campaign.remote import relay
@@ -128,7 +128,7 @@ class RemoteJob:
 
     pid = 0
 
-    def __init__(self, machine: Machine, folder: Path, run: Plan | None) -> None:
+    def __init__(self, machine: Machine, folder: Path, run: Plan) -> None:
         self.why = ""
         self.finished: Finished | None = None
         self._machine, self._folder, self._run = machine, folder, run
@@ -152,9 +152,8 @@ class RemoteJob:
         """The outcome comes last: if we are killed, `--resume` counts a job that has one."""
         received = {name: file for name, file in finished.files.items() if stat.S_ISREG(file.mode)}
         outcome = received.pop(_OUTCOME, None)
-        (self._folder / SEEDS).unlink(missing_ok=True)
         unpack(received, self._folder)
-        if self._run is not None and (run := run_folder(self._folder)):
+        if run := run_folder(self._folder):
             for copies in run.glob(f"*{sources.SUFFIX}"):
                 shutil.rmtree(copies)
             # We seal our own plan, never one that was sent to us.
@@ -178,16 +177,16 @@ class RemoteJob:
 
 
 class Machine:
-    """One Dask worker, with the methods of a `Launcher` that start a job.
+    """One Dask worker, with the method of a `Launcher` that starts a run.
 
     Attributes:
-        room: The kinds of job of which one more may start.
+        has_room: Whether one more run may start.
     """
 
     def __init__(self, link: _Link, name: str, on_change: Callable[[str], None]) -> None:
         """`on_change` receives each new reason why it takes no runs, and "" when it takes them."""
         self.name = name
-        self.room: set[str] = set()
+        self.has_room = False
         self._link, self._on_change = link, on_change
         self._session = ""
         self._jobs: dict[str, RemoteJob] = {}
@@ -198,25 +197,18 @@ class Machine:
         self._problem: str | None = None
 
     def run(self, folder: Path, run: Plan, length_s: float) -> RemoteJob:
-        return self._start("hosts", folder, run, length_s)
-
-    def batch(self, folder: Path) -> RemoteJob:
-        return self._start("simulate", folder, None, 0.0)
-
-    def _start(self, kind: str, folder: Path, run: Plan | None, length_s: float) -> RemoteJob:
         job = RemoteJob(self, folder, run)
         if not self._session:
             job.finished = Finished(folder.name, lost=self._problem or "it is gone")
             return job
         inputs = [
             folder / SPEC,
-            folder / SEEDS,
-            *([Path(run.nemesis.schedule)] if run and run.nemesis.schedule else []),
+            *([Path(run.nemesis.schedule)] if run.nemesis.schedule else []),
         ]
         sent = {os.fsencode(path.name): File.of(path.read_bytes()) for path in inputs if path.exists()}
-        self._request.start.append(Order(folder.name, sent, run.to_toml() if run else "", length_s))
+        self._request.start.append(Order(folder.name, sent, run.to_toml(), length_s))
         self._jobs[folder.name] = job
-        self.room.discard(kind)
+        self.has_room = False
         return job
 
     def stop(self, name: str, why: str) -> None:
@@ -245,8 +237,8 @@ class Machine:
         for finished in reply.finished:
             self._jobs.pop(finished.id).finished = finished
             self._failures_in_a_row = 0
-        self.room = set() if self._request.start else reply.room  # it does not know of those jobs yet
-        if reply.problem or reply.room:
+        self.has_room = reply.has_room and not self._request.start  # it does not know of those jobs yet
+        if reply.problem or reply.has_room:
             self._note(reply.problem)
 
     def _note(self, problem: str) -> None:
@@ -269,7 +261,7 @@ class Machine:
         dismissed = self._link.submit(
             self._link.dismiss(self.name, self._session) if self._session else asyncio.sleep(0)
         )
-        self._session, self._jobs, self._request, self._call, self.room = "", {}, Request(), None, set()
+        self._session, self._jobs, self._request, self._call, self.has_room = "", {}, Request(), None, False
         self._failures_in_a_row += 1
         self._call_at = time.monotonic() + backoff_s(self._failures_in_a_row)
         return dismissed

@@ -58,12 +58,12 @@ class Kit(msgspec.Struct):
 
 
 class Order(msgspec.Struct):
-    """A job to start, with the files of its folder.  A run on hosts has a `plan`, and a batch has none."""
+    """A run to start, with the files of its folder."""
 
     id: str
     files: Files
-    plan: str = ""
-    length_s: float = 0.0
+    plan: str
+    length_s: float
 
 
 class Request(msgspec.Struct):
@@ -85,8 +85,8 @@ class Finished(msgspec.Struct):
 
 class Reply(msgspec.Struct):
     finished: list[Finished] = []
-    room: set[str] = set()
-    """The kinds of job of which one more may start."""
+    has_room: bool = False
+    """Whether one more run may start."""
     problem: str = ""
     """Why this machine takes no runs on hosts."""
 

@@ -23,7 +23,7 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.launcher import BACKOFF_MAX_S, Launcher, backoff_s
+from onethrone.harness.campaign.launcher import Launcher, backoff_s
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of, with_schedule_in
@@ -97,7 +97,6 @@ def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
 @dataclass
 class _Job:
     child: ChildProcess
-    on_hosts: bool
     ending: tuple[int, str] | None = None
     """The exit code and `why` of the run, once the child is its judge."""
 
@@ -121,10 +120,8 @@ class JobRunner:
         self._jobs: dict[str, _Job] = {}
         self._finished: list[Finished] = []
         self._check: ChildProcess | None = None
-        self._check_at: float | None = 0.0 if lab_plan(self._plan).hosts.ensembles else float("inf")
+        self._check_at: float | None = 0.0
         """When to check this machine; None while it is trusted to make labs."""
-        self._batches_at = 0.0
-        """Until then it takes no batch, since one could not be started or sent back."""
         self._failures_in_a_row = 0
         self._problem = ""
 
@@ -138,29 +135,18 @@ class JobRunner:
         free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
         if free_mb < least_mb:
             return Reply(finished, problem=f"its folder for temporary files has less than {least_mb:g} MB free")
-        return Reply(finished, self._room(), self._problem.replace(str(self._root), ""))
-
-    def _room(self) -> set[str]:
-        labs = sum(job.on_hosts for job in self._jobs.values())
-        room = {
-            "hosts": self._pool.has_room(labs) and self._check_at is None,
-            "simulate": len(self._jobs) - labs < self._plan.simulator.processes
-            and time.monotonic() >= self._batches_at,
-        }
-        return {kind for kind in room if room[kind]}
+        has_room = self._pool.has_room(len(self._jobs)) and self._check_at is None
+        return Reply(finished, has_room, self._problem.replace(str(self._root), ""))
 
     def _start(self, order: Order) -> None:
         folder = self._campaign / "runs" / order.id
         try:
             unpack(order.files, folder)
-            if order.plan:
-                run = with_schedule_in(folder, _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan))
-                self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s), on_hosts=True)
-                self._pool.started()
-            else:
-                self._jobs[order.id] = _Job(self._launcher.batch(folder), on_hosts=False)
+            run = with_schedule_in(folder, _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan))
+            self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s))
+            self._pool.started()
         except (OSError, UsageError) as error:
-            self._hand_back(folder, f"it could not be started: {error}", on_hosts=bool(order.plan))
+            self._hand_back(folder, f"it could not be started: {error}")
 
     def poll(self) -> None:
         self._poll_check()
@@ -170,31 +156,26 @@ class JobRunner:
                 try:
                     self._on_exit(job, folder, code)
                 except OSError as error:
-                    self._hand_back(
-                        folder, f"its files could not be written or read: {error.strerror}", on_hosts=job.on_hosts
-                    )
+                    self._hand_back(folder, f"its files could not be written or read: {error.strerror}")
 
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
-        if job.on_hosts and job.ending is None:
+        if job.ending is None:
             job.ending = code, job.child.why
             job.child = self._launcher.judge(folder, *job.ending)
             return
-        if job.on_hosts and (outcome := outcomes.load(folder)):  # without one, the controller judges the run
+        if outcome := outcomes.load(folder):  # without one, the controller judges the run
             self._pool.finished(outcome.starved)
             if outcome.harness and not outcome.folder:
-                self._hand_back(folder, outcome.harness[0].why, on_hosts=True)
+                self._hand_back(folder, outcome.harness[0].why)
                 return
             if outcome.harness and not outcome.invalid:
                 self._back_off(outcome.harness[0].why)
             else:
                 self._failures_in_a_row = 0
-        self._finish(folder, Finished(folder.name, *(job.ending or (code, job.child.why)), self._mirror.pack(folder)))
+        self._finish(folder, Finished(folder.name, *job.ending, self._mirror.pack(folder)))
 
-    def _hand_back(self, folder: Path, why: str, *, on_hosts: bool) -> None:
-        if on_hosts:
-            self._back_off(why)
-        else:
-            self._batches_at = time.monotonic() + BACKOFF_MAX_S
+    def _hand_back(self, folder: Path, why: str) -> None:
+        self._back_off(why)
         self._finish(folder, Finished(folder.name, lost=why.replace(str(self._root), "")))
 
     def _finish(self, folder: Path, finished: Finished) -> None:

@@ -28,7 +28,7 @@ from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
 
 TARGETS = tuple(
-    Target(name=name, system=system, on=("hosts",), servers=(3,))
+    Target(name=name, system=system, servers=(3,))
     for name, system in (("etcd", "etcd"), ("old", "pysyncobj"), ("new", "pysyncobj"))
 )
 
@@ -90,7 +90,6 @@ def test_election_times_are_those_of_one_system_and_a_median_needs_samples(night
     assert [row["without_leader"] and row["without_leader"]["max_ms"] for row in summary["by_system"]] == [
         None, 1000, 100
     ]  # fmt: skip
-    assert summary["without_leader"]["hosts"] is None
     elections = (night / "report.html").read_text().partition('id="elections"')[2].partition("<details")[0]
     assert texts("<tr>.*?</tr>", elections.replace("</t", " </t"))[1:] == [
         "etcd 3.4.23 6 1.00 s 1.00 s",

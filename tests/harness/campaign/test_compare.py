@@ -64,7 +64,7 @@ def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path:
 
 
 def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None:
-    other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper", on=("hosts",)),))
+    other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper"),))
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
     assert "Gone" not in table(comparison)

@@ -43,7 +43,7 @@ def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsy
     forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
     (etcd,) = forecast["targets"]
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
-    assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_each_s"]) == ("", 0, 1800)
+    assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
@@ -133,14 +133,14 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     lines: list[str] = []
     controller = Controller(tmp_path, plan, 20.0, lines.append)
-    controller.state.append("count", id=controller.state.next_run("hosts", "lab:5").job.id, runs={"valid": 1})
+    controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
     controller.run()
     assert any(line.startswith("starting no more runs: the next one would take about 72 s") for line in lines)
 
 
-def test_our_own_server_gets_the_simulator_and_the_canary_when_it_is_named(capsys: Capture) -> None:
+def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
     forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m")
-    assert (forecast["canary"], forecast["simulator_processes"], forecast["shrink_all_s"]) == ("half-quorum", 1, 0)
+    assert (forecast["canary"], forecast["shrink_all_s"]) == ("half-quorum", 0)
     assert forecast["targets"][0]["runs"] == 7
 
 
@@ -183,7 +183,7 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
     state = CampaignState(tmp_path, load(Path("plan.toml")), lambda _: None)
     order = []
     for _ in range(4):
-        job = state.next_run("hosts", "lab:5").job
+        job = state.next_run("lab:5").job
         state.append("count", id=job.id, runs={"valid": 1})
         order.append("canary" if job.canary else job.target)
     state.close()

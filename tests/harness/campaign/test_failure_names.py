@@ -70,7 +70,7 @@ def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> N
     state = CampaignState(campaign, plan := read(campaign / PLAN), lambda _: None)
     outcome = JobOutcome(invalid=1)
     outcome.failed(Failure(Signature("no-crash", "crash", "other"), "n1 crashed", 1, 1.0))
-    state.count(state.next_run("hosts", plan.hosts.ensembles[0]).job, outcome)
+    state.count(state.next_run(plan.hosts.ensembles[0]).job, outcome)
     state.close()
     with pytest.raises(UsageError, match=r"(?s)has 2 failures.*failures/g1 .*failures/g2 .*A server crashed"):
         run_of(campaign)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from onethrone.checker.history import encode
 from onethrone.harness.campaign import report
 from onethrone.harness.campaign.fast_findings import Confirmations, Suspected
-from onethrone.harness.campaign.journal import HOSTS, Job
+from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.plan import Target
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.totals import CanaryStats, read_totals
@@ -24,7 +24,7 @@ from tests.checker.shared_stories import FAST_LEASE, outage
 from tests.checker.story import Story
 from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, first_run, judged, make_job
 
-PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", on=(HOSTS,), speedup=4, twin_of="plain"), Target(on=(HOSTS,))))
+PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", speedup=4, twin_of="plain"), Target()))
 OVERLAP, CLEAN = handover(stops_at=25), handover()
 FAST_OVERLAP = handover(stops_at=25, run=FAST_LEASE)
 
@@ -113,12 +113,12 @@ def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> N
 def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
     tmp_path: Path, twin_of: str | None, expect: str
 ) -> None:
-    fast = Target("fast", on=(HOSTS,), speedup=4, twin_of=twin_of, expect=expect)
+    fast = Target("fast", speedup=4, twin_of=twin_of, expect=expect)
     folder = counted_campaign(tmp_path / "night", (fast,))
     plan = replace(PLAN, targets=(fast,))
     with closing(CampaignState(folder, plan, lambda _: None)) as state:
         state.append("plan", job=to_builtins(job := replace(make_job(1), target="fast")))
-        state.totals.canary[HOSTS] = CanaryStats(1, 1)
+        state.totals.canary = CanaryStats(1, 1)
         judged(state, job, text(FAST_OVERLAP))
         judged(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)

@@ -34,7 +34,7 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
 
 def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None:
     """Count runs until one of this target has failed.  Returns the last job that waits."""
-    while (job := state.next_run("hosts", "lab:3").job).target != target:
+    while (job := state.next_run("lab:3").job).target != target:
         state.count(job, JobOutcome(valid=1))
     outcome = JobOutcome(invalid=1)
     signature = Signature(str(catalog.promise_of(code)), code, target)

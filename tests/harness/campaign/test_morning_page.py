@@ -45,22 +45,9 @@ class SampleCampaign:
         )
         self.journal.write("session", pid=1, length_s=28800)
 
-    def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False, seeds: int = 1) -> None:
-        kind = "hosts" if id_.startswith("h") else "simulate"
-        worker = "lab:5" if kind == "hosts" else SIMULATOR
-        job = Job(
-            id_,
-            kind,
-            worker,
-            "planted" if bug and not canary else "plain",
-            5,
-            "all",
-            7,
-            seeds,
-            "onethrone",
-            bug,
-            canary,
-        )
+    def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False) -> None:
+        target = "planted" if bug and not canary else "plain"
+        job = Job(id_, "hosts", "lab:5", target, 5, "all", 7, "onethrone", bug, canary)
         (self.folder / "runs" / id_).mkdir(parents=True)
         outcomes.save(found, self.folder / "runs" / id_)
         self.journal.write("plan", job=msgspec.to_builtins(job))
@@ -95,7 +82,6 @@ def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
 def sample(tmp_path: Path) -> SampleCampaign:
     """A night with a real failure, a planted one, a harness that failed, and what hosts said in it."""
     messages = SampleCampaign(tmp_path)
-    messages.job("s00001", JobOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
     messages.job("h00001", JobOutcome(invalid=1), bug="half-quorum", canary=True)
     saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
     message = f"epoch 7 has two established leaders: n1 and n4 {HOSTILE}"
@@ -103,7 +89,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     saved.mkdir(parents=True)
     (saved / "history.jsonl").write_bytes((HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_bytes())
     (saved / "report.html").write_text("<title>the run's report</title>")
-    messages.job("s00002", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
+    messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
         victims={"kill": {"LOOKING": 3, "leading broadcast": 1201}},
@@ -113,9 +99,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
         slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
     )
-    messages.job(
-        "s00003", JobOutcome(valid=40, coverage=coverage, coverage_points={"round-jump": 3}, seconds=2400.0), seeds=40
-    )
+    messages.job("h00005", JobOutcome(valid=1, coverage=coverage, seconds=2400.0))
     why = f"n2: no connection {HOSTILE}"
     problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
     messages.job("h00003", JobOutcome(unknown=1, harness=[problem]))
@@ -147,12 +131,12 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
 
 
 def test_the_systems_come_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
-    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 2 runs. Two leaders shared an epoch.")
+    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 3 runs. Two leaders shared an epoch.")
     expect(page).to_have_title("invalid · night · Onethrone")
     expect(page.locator("#systems tbody th")).to_have_text(
-        ["onethrone", "onethrone with the planted bug forgets-epoch, simulated", "onethrone, simulated"]
+        ["onethrone", "onethrone with the planted bug forgets-epoch"]
     )
-    expect(page.locator("#systems .status")).to_have_text(["Invalid", "Invalid", "Valid"])
+    expect(page.locator("#systems .status")).to_have_text(["Invalid", "Invalid"])
     cards = page.locator("article.failure")
     expect(cards.locator(".severity")).to_have_text(["critical", "high"])
     expect(cards.nth(1)).to_contain_text("Replayed, and not the same.")

@@ -33,8 +33,6 @@ name = "short"
 [hosts]
 ensembles = ["lab:3"]
 jobs = 2
-[simulator]
-processes = 0
 [canary]
 every = 1000
 [[targets]]
@@ -70,8 +68,7 @@ def storm(campaign: Path) -> list[Path]:
 
 
 def canaries_found(campaign: Path) -> int:
-    canary = totals(campaign).canary.get("hosts")
-    return canary.detected if canary is not None else 0
+    return totals(campaign).canary.detected
 
 
 def killed(process: Any, campaign: Path, when: Callable[[], Any]) -> list[Path]:

@@ -6,7 +6,6 @@ import gzip
 import itertools
 import os
 import re
-import shutil
 import signal
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,9 +22,9 @@ from onethrone.harness.campaign import coverage, host_run, journal, outcome, out
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.journal import HOSTS, SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, SimulatorSection, Target
+from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
@@ -330,13 +329,11 @@ def test_a_large_count_reaches_the_terminal_as_it_is() -> None:
 @pytest.mark.parametrize("why", ["", "the schedule took longer than 80 s"])
 def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_right(why: str, tmp_path: Path) -> None:
     """Whoever killed it: the campaign, the kernel for want of memory, or a person."""
-    plan = CampaignPlan(
-        hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0), heal_after_s=30.0
-    )
+    plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), heal_after_s=30.0)
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     worker = controller.workers[0]
-    worker.pending = controller.state.next_run("hosts", worker.name)
+    worker.pending = controller.state.next_run(worker.name)
     worker.started_at = began = controller._clock.now()
     try:
         controller._on_exit(worker, -signal.SIGKILL, why)
@@ -351,7 +348,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     at_once: Sequence[signal.Signals], tmp_path: Path
 ) -> None:
     """As when a login session ends."""
-    plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0))
+    plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     worker = controller.workers[0]
@@ -384,41 +381,13 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
     state = CampaignJournal(tmp_path)
     state.write("session", pid=1, length_s=9)
     for number in (1, 2):
-        job = make_job(number, "simulate")
+        job = make_job(number)
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
         outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
         write_run(state, job, valid=1)
         once = results.read(tmp_path).outcomes
-        assert once.of(SIMULATOR, "plain").coverage.faults == {"kill": {"leader": 2 * number}}
+        assert once.of("plain").coverage.faults == {"kill": {"leader": 2 * number}}
     assert results.read(tmp_path).outcomes == once
     (tmp_path / outcome_sum.CACHE).write_text("{")
     assert results.read(tmp_path).outcomes == once
-    assert once.of(HOSTS, "plain").coverage == Coverage()
-
-
-def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_fault_set_and_target(tmp_path: Path) -> None:
-    from onethrone.harness.campaign import batch, plan, summary_file
-    from onethrone.harness.campaign.journal import Job
-    from onethrone.harness.campaign.totals import Totals
-    from onethrone.harness.simulator.run import simulate
-    from onethrone.harness.simulator.source_run import load_source_run
-
-    kills = plan.CampaignPlan(name="night", fault_sets={"kills": ("kill",)})
-    job = Job("s00001", "simulate", SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
-    outcome = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = results.CampaignResults(tmp_path, kills, Totals(), outcome_sum.OutcomeSum())
-    total.outcomes.of(SIMULATOR, "plain").coverage.add(outcome.coverage)
-    row = summary_file.summary(total)["slowest"][0]
-    folder = tmp_path / "slowest" / "68"
-    assert row["rerun"] == f"onethrone simulate --schedule {folder}"
-    again = load_source_run(folder)
-    assert again.seed == 68
-    run = simulate(
-        68, servers=again.servers, schedule=again.schedule, settings=again.settings, parameters=again.parameters
-    )
-    assert batch.coverage_of(run, job) == outcome.coverage
-    shutil.rmtree(folder)
-    for election in total.outcomes.of(SIMULATOR, "plain").coverage.slowest:
-        election.drawn = 0  # as in a campaign of version 0.2, whose seeds drew other faults
-    assert summary_file.summary(total)["slowest"][0]["rerun"] == ""

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.plan import (
     CampaignPlan,
     fault_sets_of,
@@ -60,14 +59,14 @@ def test_the_plan_in_the_documentation_is_a_plan(tmp_path: Path) -> None:
 
 
 def test_a_key_that_belongs_into_a_table_of_a_target_is_refused_with_the_table(tmp_path: Path) -> None:
-    text = "processes = 2\n[[targets]]\nbug = 'half-quorum'\nrate_per_s = 5.0\nconvergence_s = 9.0\n"
+    text = "jobs = 2\n[[targets]]\nbug = 'half-quorum'\nrate_per_s = 5.0\nconvergence_s = 9.0\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
     assert "[targets 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
     assert "rate_per_s: there is no such key; it belongs in workload = { rate_per_s = ... }" in message
     assert "convergence_s: there is no such key; it belongs in bounds = { convergence_s = ... }" in message
-    assert "processes: there is no such key; it belongs in simulator = { processes = ... }" in message
+    assert "jobs: there is no such key; it belongs in hosts = { jobs = ... }" in message
 
 
 def test_a_misspelled_system_of_a_target_is_the_only_error_about_its_bug(tmp_path: Path) -> None:
@@ -79,8 +78,8 @@ def test_a_misspelled_system_of_a_target_is_the_only_error_about_its_bug(tmp_pat
 
 def test_a_target_may_be_of_any_system_with_its_own_targets(tmp_path: Path) -> None:
     name = "tests.toys.claimant:Claimant"
-    target = f"[[targets]]\non = ['hosts']\nfault_sets = ['crashes']\n[targets.system.'{name}']\nvotes = 2\n"
-    text = f"[simulator]\nprocesses = 0\n{target}"
+    target = f"[[targets]]\nfault_sets = ['crashes']\n[targets.system.'{name}']\nvotes = 2\n"
+    text = f"{target}"
     plan = load(write(tmp_path, text))
     run = run_plan(plan, hosts_of(plan, "lab:5", 3), plan.targets[0], "crashes", 1, "x")
     assert (run.system, run.system_settings) == (name, ClaimantSettings(votes=2))
@@ -117,16 +116,15 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[fault_sets]\nx = ['kil']", "[fault_sets] x: there is no 'kil' (did you mean kill?)"),
         ("[[targets]]\nfault_sets = ['al']", "there is no 'al' (did you mean all?)"),
         ("[[targets]]\n[[targets]]", "name: another target is named plain, too"),
-        ("[[targets]]\non = ['host']", "there is no 'host' (did you mean hosts?)"),
         ("[[targets]]\nservers = [2]", "servers: from 3 to 50, not 2"),
-        ("[[targets]]\nservers = []", "at least one of each"),
+        ("[[targets]]\nservers = []", "at least one size"),
         ("[[targets]]\nshare = 0", "share: from 1"),
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: above 0"),
-        ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "zookeeper is not simulated"),
+        ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "[targets 1] on: "),
         ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'unskewed.toml'\nfault_sets = ['x']", "skew_clock"),
         (
-            "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', on = ['hosts'], servers = [5]}]",
+            "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', servers = [5]}]",
             "b would never run",
         ),
         ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs an ensemble of 3"),
@@ -137,13 +135,11 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "c is in two of them"),
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),
-        ("[hosts]\nensembles = []\n[simulator]\nprocesses = 0", "nowhere to run anything"),
-        ("simulator.processes = 1\n[[targets]]\non = ['hosts']", "no target runs in the simulator"),
         ("[canary]\nbug = 'none'", "[canary] bug: there is no 'none'"),
         ("[time]\nlimit_s = 15.0", "[time] limit_s, for target plain: 15 s is too short"),
         ("[budget]\ndisk_mb = inf", "not inf"),
         ("[deadlines]\nend_s = nan", "not nan"),
-        ("[retention]\nfailing_seeds = 0", "failing_seeds: from 1"),
+        ("[retention]\nfailing = 0", "failing: from 1"),
     ],
 )
 def test_a_campaign_that_cannot_run_is_refused_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
@@ -169,7 +165,7 @@ a = ["kil"]
 [[targets]]
 name = "bad name!"
 servers = [2, "three"]
-on = ["moon"]
+share = 0
 fault_sets = ["zz"]
 expect = "foo"
 [[targets]]
@@ -189,7 +185,7 @@ limit_s = 0
         "5: [fault_sets] a",
         "7: [targets 1] name",
         "8: [targets 1] servers",
-        "9: [targets 1] on",
+        "9: [targets 1] share",
         "10: [targets 1] fault_sets",
         "11: [targets 1] expect",
         "14: [targets 2] [ensemble] bug",
@@ -217,14 +213,12 @@ def test_targets_take_turns_by_share_however_many_combinations_they_have(tmp_pat
     assert len(set(runs)) == 2 * 4 + 1
     assert nth_combination(plan, "lab:4", 0).target == "b"
     assert {run.servers for run in combinations(plan, "lab:4")} == {3}
-    assert {run.servers for run in combinations(plan, SIMULATOR)} == {3, 5}
 
 
 def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     systems = ("etcd", "etcd/election_ms=5000", "pysyncobj@0.3.14")
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
     assert [target.name for target in plan.targets] == ["etcd", "etcd-2", "pysyncobj-0.3.14"]
-    assert (plan.simulator.processes, plan.targets[0].on) == (0, ("hosts",))
     assert plan.targets[0].fault_sets == (), "it gets them all"
     assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 60
     assert load(write(tmp_path, plan.to_toml())) == plan
@@ -259,19 +253,16 @@ def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
 def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
     text = "[hosts]\nensembles = ['lab:3']\n[[targets]]\nservers = [3]\nfault_sets = ['crashes']\n"
     text += "systems = { n1 = 'zookeeper' }\n"
-    with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, text + "on = ['simulator']\n"))
-    assert "[targets 1] on: onethrone-zookeeper is not simulated; give on = ['hosts']" in str(caught.value)
-    plan = load(write(tmp_path, text + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
+    plan = load(write(tmp_path, text))
     run = run_plan(plan, hosts_of(plan, "lab:3"), plan.targets[0], "crashes", 1, "x")
     assert run.hosts.systems == {"n1": "zookeeper"}
     assert system_of(run).profile().name == "onethrone-zookeeper"
     with pytest.raises(UsageError) as caught:
-        load(write(tmp_path, text.replace("n1", "n4") + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
+        load(write(tmp_path, text.replace("n1", "n4")))
     assert "[targets 1] [hosts] systems: n4 is not one of the hosts" in str(caught.value)
 
 
-NATS = "simulator.processes = 0\n[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
+NATS = "[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
 
 
 @pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 390), (f"time.limit_s = 400\n{NATS}", 400)])
@@ -304,3 +295,14 @@ def test_a_target_is_named_after_its_file_and_release_without_the_suffix(tmp_pat
     (tmp_path / "thing.toml").write_text('start = "true"\nsettings.version = "1"\npatterns.leads = "won"\n')
     plan = load(write(tmp_path, '[[targets]]\nsystem."thing.toml".version = "2.1"\n'))
     assert plan.targets[0].name == "thing-2.1"
+
+
+@pytest.mark.parametrize("processes", [0, 1])
+def test_the_keys_that_version_0_4_had_for_the_simulator_are_ignored(
+    processes: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old = f"simulator.processes = {processes}\ndeadlines.seed_s = 9\nretention.failing_seeds = 5\n"
+    assert load(write(tmp_path, old + "[[targets]]\non = ['hosts', 'simulator']")) == load(
+        write(tmp_path, "[[targets]]")
+    )
+    assert ("[simulator]" in capsys.readouterr().err) == bool(processes)

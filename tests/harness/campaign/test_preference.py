@@ -48,7 +48,7 @@ def session(folder: Path) -> CampaignState:
 
 
 def next_job(state: CampaignState) -> Job:
-    return state.next_run("hosts", "lab:5").job
+    return state.next_run("lab:5").job
 
 
 # ---- what is preferred -----------------------------------------------------------------------------------------------

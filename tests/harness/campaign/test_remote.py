@@ -13,11 +13,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.harness.campaign.remote.messages import Kit
+from onethrone.harness.campaign.remote.messages import Kit, Reply
 from onethrone.harness.campaign.remote.relay import framed
 from onethrone.harness.series import child
 from tests.journeys.record import USURPER
-from tests.support.campaigns import QUICK, entries, latest_campaign, onethrone, start_campaign, summary, until
+from tests.support.campaigns import HOSTLESS, QUICK, entries, latest_campaign, onethrone, start_campaign, summary, until
 from tests.support.dask_cluster import Cluster
 
 ON_LABS = """
@@ -109,20 +109,26 @@ def assert_counted_once(campaign: Path, *lost: str) -> None:
 def test_a_runner_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
     kit = Kit(b"/srv/night", b"/srv", b"/home/me", QUICK, {}, [])
     command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "runner", "0.2"]
-    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    environment = os.environ | {"TMPDIR": str(tmp_path), "PYTHONPATH": HOSTLESS}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as runner:
         assert runner.stdin is not None
         assert runner.stdout is not None
         runner.stdin.write(framed(msgspec.msgpack.encode(kit)))
         runner.stdin.flush()  # and it stays open, like that of a frozen worker
         assert runner.wait(120) == 0
-        assert b"simulate" in runner.stdout.read()  # it had offered to take a batch
+        assert runner.stdout.read().endswith(msgspec.msgpack.encode(Reply()))  # it had accepted the kit
     assert not list(tmp_path.iterdir())
 
 
+@pytest.fixture
+def without_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", HOSTLESS)
+
+
 @pytest.mark.slow
-def test_the_batch_of_a_killed_worker_runs_again_and_counts_once_and_nothing_is_left(cluster: Cluster) -> None:
-    with running(cluster, planned(cluster, QUICK.replace("report_s = 2.0", ""))) as (process, campaign):
+@pytest.mark.usefixtures("without_hosts")
+def test_the_run_of_a_killed_worker_runs_again_and_counts_once_and_nothing_is_left(cluster: Cluster) -> None:
+    with running(cluster, planned(cluster, QUICK)) as (process, campaign):
         lost = caught_with_a_job(cluster, 1, "job.json", signal.SIGKILL)
         until(lambda: lost in ids(campaign, "count") and counted_remotely(campaign), "it ran again")
         process.send_signal(signal.SIGINT)

@@ -46,7 +46,7 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
 @pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (BROKEN, True)], ids=["", "broken"])
 def test_an_aborted_run_adds_to_no_sum_unless_it_broke_a_promise(state: CampaignState, text: str, counts: bool) -> None:
     judged(state, first_run(state), text, "aborted")
-    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("hosts", "plain").coverage
+    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
     figures = (total.longest.leaderless_s, total.longest.boot_s, total.seconds, covered.verified(), covered.epochs)
     assert list(map(bool, figures)) == [counts] * len(figures)
 
@@ -113,7 +113,7 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
 
     report.write(state.folder)
     summary = json.loads((state.folder / "summary.json").read_bytes())
-    assert (summary["valid"], summary["runs"]["hosts"]["runs"], summary["runs"]["hosts"][word]) == (valid, 1, 1)
+    assert (summary["valid"], summary["runs"]["runs"], summary["runs"][word]) == (valid, 1, 1)
     assert [(each["id"], each["by"], each["result"]) for each in summary["repeats"]] == [(first.id, repeat.id, word)]
     assert first.id not in [each["id"] for each in summary["unknowns"]]
     cases = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
@@ -137,7 +137,7 @@ def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
     state: CampaignState, how: str, printed: dict[str, Any], text: str, valid: object
 ) -> None:
     judged(state, first_run(state), text, how, **printed)
-    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("hosts", "plain").coverage
+    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
     assert not any((total.longest.leaderless_s, total.longest.boot_s, covered.verified(), covered.epochs))
     assert decide(state.plan, state.totals).valid == valid
 

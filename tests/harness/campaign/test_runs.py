@@ -1,4 +1,4 @@
-"""`onethrone campaign`, used as its users use it, on simulated runs; and then everything that can happen to it."""
+"""`onethrone campaign`, used as its users use it, but without hosts; and then everything that can happen to it."""
 
 from __future__ import annotations
 
@@ -9,19 +9,20 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as ET
 
 import pytest
 
-from onethrone.checker.verdict import check
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.plan import load
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.cli.campaign import _create_folder
 from onethrone.harness.cli.commands import main
 from tests.support.campaigns import (
+    HOSTLESS,
     PLANTED,
     QUICK,
     children,
@@ -42,16 +43,23 @@ pytestmark = pytest.mark.slow
 KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def without_hosts() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", HOSTLESS)
+        yield
+
+
 @pytest.fixture(scope="module")
 def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a short campaign with a planted bug among its targets."""
     folder = tmp_path_factory.mktemp("night")
-    (folder / "nightly.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
+    (folder / "nightly.toml").write_text("report_s = 2.0" + QUICK + PLANTED)
     results = folder / "results"
 
     def enough(campaign: Path) -> bool:
         counted = {entry["id"] for entry in entries(campaign, "count")}
-        targets = {key[1] for key in totals(campaign).by_target}
+        targets = {key[0] for key in totals(campaign).by_target}
         return "g1-replay" in counted and targets == {"plain", "planted"}
 
     campaign, code = interrupted(folder / "nightly.toml", results, enough, "a replay, and both targets")
@@ -68,34 +76,24 @@ def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_is_valid(campa
     assert group["promise"] == "epochs"
     assert group["replay"]["ok"] is True
     by_target = {row["target"]: row for row in result["targets"]}
-    assert by_target["planted"]["invalid"] == group["runs"]["simulator"] > 0
-    assert by_target["plain"]["valid"] == by_target["plain"]["runs"] > 0
-
-
-def test_failing_seeds_are_kept_whole_up_to_a_number_and_passing_ones_not_at_all(campaign_folder: Path) -> None:
-    saved = sorted(path.parent for path in campaign_folder.glob("runs/*/*/history.jsonl"))
-    assert 1 <= len(saved) <= 5  # [retention] failing_seeds
-    for run in saved:
-        assert check(run).valid is False
-        assert (run / "report.html").exists()
-        assert all((run / host / "journal.jsonl").exists() for host in ("n1", "n2", "n3"))
+    assert by_target["planted"]["invalid"] == group["runs"] > 0
+    assert by_target["plain"]["valid"] == by_target["plain"]["runs"] - by_target["plain"]["aborted"] > 0
 
 
 def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
-    assert result["canary"]["simulator"]["found"] > 0
-    assert all(group["bug"] != result["canary"]["simulator"]["bug"] for group in result["groups"])
+    assert result["canary"]["found"] > 0
+    assert all(group["bug"] != result["canary"]["bug"] for group in result["groups"])
 
 
 def test_what_was_covered_is_counted_and_what_was_not_is_listed(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
-    assert result["faults_by_kind"]["kill"]["leader"]["simulator"] > 0
-    assert result["victims"]["kill"]["leader"]["simulator"] > 0
-    assert result["states_seen"] > 20
-    assert set(result["faults_by_kind"]) == {"kill", "stop", "host-kill", "pause"}
-    assert result["never_reached"]["coverage_points"]
-    after_kill = next(row for row in result["elections"] if row["after"] == "kill")
-    assert 0 < after_kill["simulator"]["median_ms"] <= after_kill["simulator"]["max_ms"]
+    assert result["faults"] > 0
+    assert result["victims"]
+    assert set(result["faults_by_kind"]) <= {"kill", "stop", "host-kill", "pause"}
+    assert any(result["never_reached"].values())
+    times = next(row["without_leader"] for row in result["by_system"] if row["target"] == "plain")
+    assert 0 < times["median_ms"] <= times["max_ms"]
 
 
 def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(campaign_folder: Path) -> None:
@@ -111,7 +109,7 @@ def test_the_junit_file_has_a_failure_for_what_failed_and_counts_that_add_up(cam
     failed = [case.attrib["name"] for case in cases if case.find("failure") is not None]
     assert failed[0] == "the campaign is valid"
     assert "with the planted bug forgets-epoch" in failed[1]
-    assert {name.partition(":")[0] for name in failed[2:]} == {"planted, crashes"}
+    assert {name.split()[1] for name in failed[2:]} == {"planted,"}
 
 
 def test_the_controller_imports_little_and_stays_small(campaign_folder: Path) -> None:
@@ -138,7 +136,7 @@ def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resu
 
 
 def counted_seeds(campaign: Path) -> Counter[int]:
-    """Every seed of every batch that is counted, with how often."""
+    """Every seed that got a verdict, with how often."""
     jobs: dict[str, Any] = {}
     seeds: Counter[int] = Counter()
     for entry in journal.read(campaign):  # once: the controller may plan and count a job between two readings
@@ -147,11 +145,9 @@ def counted_seeds(campaign: Path) -> Counter[int]:
         if entry["what"] != "count":
             continue
         job = jobs[entry["id"]]
-        if job["kind"] == "simulate" and not job.get("canary"):
-            runs = entry["runs"]
-            count = runs.get("valid", 0) + runs.get("invalid", 0) + runs.get("unknown", 0)
-            assert count == job["seeds"], entry
-            seeds.update(range(job.get("seed", 0), job.get("seed", 0) + job["seeds"]))
+        runs = entry.get("runs", {})
+        if (runs.get("valid") or runs.get("invalid")) and not job.get("canary"):
+            seeds[job["seed"]] += 1
     return seeds
 
 
@@ -190,57 +186,16 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
     seeds = counted_seeds(campaign)
     assert set(seeds.values()) == {1}
     planned = [entry["job"] for entry in entries(campaign, "plan")]
-    open_ = totals(campaign).pending
-    dealt = sum(job["seeds"] for job in planned if job["kind"] == "simulate" and not job.get("canary"))
-    assert len(seeds) + sum(o.job.seeds for o in open_.values() if o.job.kind == "simulate") == dealt
+    final = totals(campaign)
+    unsettled = [*final.aborted.values(), *(each.job for each in (*final.pending.values(), *final.repeats.values()))]
+    dealt = {job["seed"] for job in planned if job["kind"] == "hosts" and not job.get("canary")}
+    assert dealt - seeds.keys() <= {job.seed for job in unsettled}
     assert summary(campaign)["sessions"] == KILLS + 1
     assert totals(campaign).stop_reason == "interrupted"
-    for history in campaign.glob("runs/*/*/history.jsonl"):
-        check(history)
     assert children(campaign) == []
 
 
 # ---- what goes wrong around it -------------------------------------------------------------------------------------
-
-
-def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path) -> None:
-    deadlines = "[deadlines]\nseed_s = 10.0\nend_s = 0.5\n"
-    (tmp_path / "nightly.toml").write_text(
-        QUICK.replace("batch = 6", "batch = 50").replace("40.0", "600.0") + deadlines
-    )
-    results = tmp_path / "results"
-    process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
-    try:
-        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
-        seeds = campaign / "runs" / "s00002" / "seeds.jsonl"
-        until(lambda: seeds.exists() and seeds.read_bytes().count(b"\n") > 6, "some seeds are done")
-        until(lambda: entries(campaign, "begin")[-1]["id"] == "s00002", "the journal has its process")
-        hung = entries(campaign, "begin")[-1]["pid"]
-        os.kill(hung, signal.SIGSTOP)  # it hangs as a process can hang: SIGTERM does not reach it
-        before = seeds.read_bytes()
-        until(lambda: entries(campaign, "begin")[-1]["pid"] != hung, "it was killed and its batch goes on")
-        until(lambda: seeds.read_bytes().count(b"\n") > before.count(b"\n") + 4, "more seeds are done")
-        assert seeds.read_bytes().startswith(before[: before.rfind(b"\n") + 1])
-    finally:
-        process.send_signal(signal.SIGTERM)
-        process.wait(120)
-    started = [json.loads(line)["seed"] for line in seeds.read_bytes().splitlines()[:-1] if b"outcome" not in line]
-    assert Counter(Counter(started).values()).keys() <= {1, 2}
-
-
-def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_left(tmp_path: Path) -> None:
-    (tmp_path / "nightly.toml").write_text(QUICK.replace("batch = 6", "batch = 50"))
-    results = tmp_path / "results"
-    process = start_campaign(tmp_path / "nightly.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
-    try:
-        campaign = until(lambda: (results / "latest").exists() and latest_campaign(results), "it began")
-        until(lambda: len(entries(campaign, "begin")) > 1, "a batch after the canary's")
-    finally:
-        process.kill()
-        process.wait()
-    started = {entry["id"] for entry in entries(campaign, "begin")}
-    onethrone("campaign", "--resume", campaign, "--for", "0.000001s", code=0)
-    assert started <= {entry["id"] for entry in entries(campaign, "count")}
 
 
 def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_is_full(tmp_path: Path) -> None:
@@ -250,7 +205,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
         await() {{ for _ in $(seq 600); do eval "$1" && return; sleep 0.1; done; echo "in vain: $1"; }}
         counted() {{ cat small/results/latest/campaign.jsonl 2>/dev/null | grep -c '"count"'; }}
         mkdir small && mount -t tmpfs -o size=60m tmpfs small
-        nohup {command} campaign nightly.toml --results small/results --for 3m 2>log & pid=$!
+        nohup {command} campaign nightly.toml --results small/results --for 5m 2>log & pid=$!
         await '[ $(counted) -ge 1 ]'
         kill -HUP $pid
         await 'cat /dev/zero >>small/filler 2>/dev/null; grep -q "the disk is full" log'
@@ -271,7 +226,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
         text=True,
         timeout=240,
         check=False,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, [HOSTLESS, *sys.path]))},
     )
     messages = process.stdout + process.stderr
     assert "in vain" not in messages, messages
@@ -289,7 +244,7 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_unknown(t
     result = summary(campaign)
     assert code == 2
     assert result["valid"] == "unknown"
-    assert "bugs may be missed in the simulator" in result["doubts"][0]
+    assert result["canary"]["runs"] > result["canary"]["found"] == 0
     assert "planted by target 'plain', was not found" in result["doubts"][1]
 
 
@@ -366,7 +321,7 @@ def test_bad_words_are_refused_in_one_line(
     assert reason in stderr
 
 
-@pytest.mark.parametrize(("left", "what"), [("runs/s00001/seeds.jsonl", "runs"), ("summary.json", "summary.json")])
+@pytest.mark.parametrize(("left", "what"), [("runs/h00001/log", "runs"), ("summary.json", "summary.json")])
 @pytest.mark.parametrize("text", ["", '{"at":1,"what":"ses'])
 def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], left: str, what: str, text: str
@@ -385,10 +340,11 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     assert (tmp_path / "campaign.jsonl").read_text() == text
 
 
-def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_continues(tmp_path: Path) -> None:
+def test_hosts_that_are_gone_are_a_failure_of_the_harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONPATH")
     (tmp_path / "ssh_config").write_text("Host *\n  ProxyCommand false\n  ConnectTimeout 2\n")
     plan = QUICK.replace(
-        "ensembles = []",
+        'ensembles = ["lab:3"]',
         'ensembles = ["gone1,gone2,gone3"]\nssh_config = "ssh_config"\nallowed = ["gone1", "gone2", "gone3"]',
     )
     (tmp_path / "nightly.toml").write_text(plan)
@@ -396,13 +352,12 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_cont
     campaign, _ = _create_folder(load(tmp_path / "nightly.toml"), tmp_path / "results")
 
     def both(campaign: Path) -> bool:
-        return len(list(campaign.glob("runs/h*/outcome.json"))) >= 2 and bool(counted_seeds(campaign))
+        return len(list(campaign.glob("runs/h*/outcome.json"))) >= 2
 
-    _, code = interrupted(campaign, tmp_path / "results", both, "two runs failed, seeds passed", "--resume")
+    _, code = interrupted(campaign, tmp_path / "results", both, "two runs failed", "--resume")
     result = summary(campaign)
     assert code == 2
     assert "[hosts] ensembles: gone1,gone2,gone3: gone1" in (tmp_path / "log").read_text()
-    assert result["runs"]["simulator"]["valid"] > 0
     assert result["groups"] == []
     assert all("gone1" in told["why"] for told in result["harness"])
     assert len(result["harness"]) >= 1

@@ -16,7 +16,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.outcome import save as save_outcome
-from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, HostsSection, SimulatorSection, Target, load
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, HostsSection, Target, load
 from onethrone.harness.campaign.report import write as write_report
 from onethrone.harness.campaign.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
@@ -26,7 +26,7 @@ from tests.support.outputs import VALID, assert_pages_show, command
 
 Entries = list[tuple[str, dict[str, Any]]]
 
-ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
+ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
 """A plan of one worker, which `make_job` runs at."""
 BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
 
@@ -88,15 +88,6 @@ def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
     assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
 
 
-def test_a_batch_that_was_started_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
-    batch = msgspec.structs.replace(make_job(7), kind="simulate")
-    planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]
-    assert verdict(CANARY, PASSED, planned, over()).valid is True
-    started = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
-    assert started.valid == "unknown"
-    assert "1 batch was started and not counted" in started.sentence
-
-
 def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
     def broke(number: int, promise: str, times: int) -> Entries:
         failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
@@ -119,26 +110,12 @@ def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_un
     assert result.doubts[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
 
 
-def test_a_campaign_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
-    """The expired key at 22:00: every canary on hosts fails, and so no run on hosts is ever begun."""
-    both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
-    canary_on_hosts = counted(make_job(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
-    simulated_canary = counted(make_job(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
-    simulated = counted(make_job(2, "simulate", seeds=180), valid=180)
-    result = verdict(canary_on_hosts, simulated_canary, simulated, over(), plan=both)
-    assert result.valid == "unknown"
-    assert result.exit_code == 2
-    assert result.harness_failed == 1
-    assert result.canary_missed == ("hosts",)
-
-
-def test_a_canary_that_was_found_is_no_run_of_its_worker() -> None:
-    both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
-    simulated_canary = counted(make_job(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
-    simulated = counted(make_job(2, "simulate", seeds=180), valid=180)
-    result = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
-    assert result.valid == "unknown"
-    assert result.doubts == ("the ensemble lab:3 completed no run",)
+def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_hosts() -> None:
+    batch = msgspec.structs.replace(make_job(7), id="s00001", kind="simulate", worker="simulator")
+    assert verdict(CANARY, PASSED, counted(batch, valid=49, invalid=1), over()).valid is False
+    assert verdict(CANARY, PASSED, counted(batch, valid=50), over()).valid is True
+    assert verdict(CANARY, counted(batch, valid=50), over()).valid == "unknown"
+    assert verdict(counted(msgspec.structs.replace(batch, canary=True), invalid=3), PASSED, over()).canary_missed
 
 
 def test_a_target_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
@@ -187,7 +164,7 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
 }
 
 
-ONE_PLACE = "simulator.processes = 0\nhosts.ensembles = ['lab:3']\n"
+ONE_PLACE = "hosts.ensembles = ['lab:3']\n"
 TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
 TWO_SETTINGS = ONE_PLACE + "[[targets]]\nname = 'plain'\n[[targets]]\nname = 'other'\n"
 PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"

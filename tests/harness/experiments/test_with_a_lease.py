@@ -309,8 +309,7 @@ def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates
 def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) -> None:
     plan = plans.CampaignPlan(
         hosts=plans.HostsSection(("lab:4",)),
-        simulator=plans.SimulatorSection(processes=0),
-        targets=(plans.Target("job", system="etcd", on=("hosts",), servers=(4,)),),
+        targets=(plans.Target("job", system="etcd", servers=(4,)),),
     )
     (tmp_path / plans.PLAN).write_text(plan.to_toml())
     runs = RunCounts(valid=1, checked={"mutual-exclusion": 1}, limited=Limited(1, 2.5, "runs/h00001"))

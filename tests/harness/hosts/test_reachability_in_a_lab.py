@@ -339,8 +339,7 @@ def test_a_campaign_is_refused_before_the_night_when_a_place_cannot_give_runs(la
         remote.put(FIREWALLD.encode(), "/root/rules")
         remote.run("nft -f /root/rules")
     (tmp_path / "night.toml").write_text(
-        '[hosts]\nensembles = ["n1,n2,n3"]\nssh_config = "lab/ssh_config"\n[simulator]\nprocesses = 1\n'
-        "[[targets]]\nservers = [3]\n"
+        '[hosts]\nensembles = ["n1,n2,n3"]\nssh_config = "lab/ssh_config"\n[[targets]]\nservers = [3]\n'
     )
     began = onethrone("campaign", tmp_path / "night.toml", "--results", tmp_path / "results", "--for", "1h")
     assert began.returncode == 254, began.stdout + began.stderr

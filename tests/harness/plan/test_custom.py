@@ -178,10 +178,9 @@ def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:
     text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\npromises = ["custom_checks.py:no_put_fails"]\n'
     file.write_text(text)
     plan = campaigns.load(file)
-    assert plan.targets[0].on == ("hosts",)
     run = campaigns.any_run(plan, plan.targets[0])
     assert run is not None
     assert run.promises == (f"{checks}:no_put_fails",)
-    file.write_text(text.replace("fails", "fail") + 'on = ["simulator"]\n')
-    with pytest.raises(UsageError, match=r"(?s)(?=.*the simulator runs no promises)(?=.*did you mean)"):
+    file.write_text(text.replace("fails", "fail"))
+    with pytest.raises(UsageError, match="did you mean"):
         campaigns.load(file)

@@ -287,7 +287,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
     folder = fake_campaign(Path("night"), None)
-    plan = {"simulator": {"processes": 0}, "targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
+    plan = {"targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
     (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
     edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
     assert onethrone("compare", folder, folder)[0] in (0, 2)

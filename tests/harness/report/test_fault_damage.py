@@ -42,11 +42,10 @@ def test_the_api_has_the_damage_with_its_ops() -> None:
 
 
 def test_a_campaign_counts_the_runs_with_damage() -> None:
-    batch, counts = JobOutcome(), RunCounts()
+    counts = RunCounts()
+    assert not counts.remarks
     for path in (VALID, UNKNOWN, UNDAMAGED):
         outcome = JobOutcome()
         outcome.note_checked(check(path))
-        batch.add(outcome)
-    assert not counts.remarks
-    counts.add(RunCounts(damaged=batch.damaged))
+        counts.add(RunCounts(damaged=outcome.damaged))
     assert counts.remarks.startswith("In 2 runs, a data fault did damage, which does not count as a failure. In 1 of")

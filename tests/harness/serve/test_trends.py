@@ -42,7 +42,7 @@ def test_each_campaign_says_which_of_its_failures_the_one_before_did_not_have(tm
         ["invalid", "2026-12-02", "2", "2", "1", "Invalid:"],
         ["invalid", "2026-12-01", "2", "1", "Invalid:", "onethrone"],  # nothing is new in the first night
     ]
-    assert "onethrone on hosts: median election" in page.body
+    assert "onethrone: median election" in page.body
     assert re.search(r"<title>2026-12-03 21:00:00: \d+ ms</title>", page.body)
 
 

@@ -36,7 +36,7 @@ def from_plan(text: str) -> Plan:
 
 def from_campaign(text: str) -> Plan:
     setting = f"[[targets]]\nsystem = '{text}'\non = ['hosts']\nservers = [3]\nfault_sets = ['all']\n"
-    Path("night.toml").write_text(f"simulator.processes = 0\n{setting}")
+    Path("night.toml").write_text(f"{setting}")
     plan = campaigns.load(Path("night.toml"))
     return campaigns.run_plan(plan, LAB.hosts, plan.targets[0], "all", 0, "")
 
