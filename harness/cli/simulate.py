@@ -36,7 +36,7 @@ from onethrone.harness.simulator.bug_search import (
 from onethrone.harness.simulator.nemesis import models_of
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import schedule_for_seed
-from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis import SEED_MAX
@@ -275,36 +275,25 @@ class _RunSaver:
         return recipe.run_and_save(self._results, NAME)
 
     def command(self, seed: int) -> str:
-        """The command that repeats a seed."""
-        spec, source, path = self.spec, self._source, self._schedule_path
-        command = _repeat_command(seed, spec.servers, spec.bug, spec.settings, path, source.settings, source.bug)
-        return f"{command} --repeat {self._repeat}" if self._repeat else command
-
-
-def _repeat_command(
-    seed: int,
-    servers: int,
-    bug: str,
-    settings: SimulatorSettings,
-    schedule: Path | None,
-    source: SimulatorSettings,
-    source_bug: str,
-) -> str:
-    """The command that repeats a run. It omits what `source` and `source_bug` already imply."""
-    argv = ["onethrone", "simulate", "--seed", str(seed), "--servers", str(servers)]
-    if schedule is not None:
-        argv += ["--schedule", str(schedule)]
-    if settings.duration_s != source.duration_s:
-        argv += ["--time-limit", f"{settings.duration_s:g}"]
-    if (settings.observers, settings.swarm) != (source.observers, source.swarm):
-        argv += ["--observers", str(settings.observers)]
-    if settings.groups != source.groups:
-        argv += ["--groups", "/".join(",".join(map(str, group)) for group in settings.groups)]
-    if settings.weights != source.weights:
-        argv += ["--weights", ",".join(f"{sid}={weight}" for sid, weight in settings.weights.items())]
-    if bug != source_bug:
-        argv += ["--bug", bug or "none"]
-    return shlex.join(argv)
+        """The command that repeats a seed. It omits what the source run already implies."""
+        spec, source = self.spec, self._source.settings
+        settings = spec.settings
+        argv = ["onethrone", "simulate", "--seed", str(seed), "--servers", str(spec.servers)]
+        if self._schedule_path is not None:
+            argv += ["--schedule", str(self._schedule_path)]
+        if settings.duration_s != source.duration_s:
+            argv += ["--time-limit", f"{settings.duration_s:g}"]
+        if (settings.observers, settings.swarm) != (source.observers, source.swarm):
+            argv += ["--observers", str(settings.observers)]
+        if settings.groups != source.groups:
+            argv += ["--groups", "/".join(",".join(map(str, group)) for group in settings.groups)]
+        if settings.weights != source.weights:
+            argv += ["--weights", ",".join(f"{sid}={weight}" for sid, weight in settings.weights.items())]
+        if spec.bug != self._source.bug:
+            argv += ["--bug", spec.bug or "none"]
+        if self._repeat:
+            argv += ["--repeat", self._repeat]
+        return shlex.join(argv)
 
 
 # ---- many seeds ------------------------------------------------------------------------------------------------------

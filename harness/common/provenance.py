@@ -16,7 +16,7 @@ from onethrone.checker.history import FILE_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.common import files, user_dirs
 
-KEY_BYTES = SEAL_BYTES = 32
+KEY_BYTES = 32
 _KEY_VARIABLE = "ONETHRONE_SESSION_KEY"
 
 _SIGNS = (
@@ -40,7 +40,7 @@ def in_run(file: Path) -> bool:
 
 
 def seal(data: bytes) -> bytes:
-    """SEAL_BYTES bytes that only this user can compute from the data."""
+    """A digest that only this user can compute from the data."""
     return hmac.digest(_key(), data, "sha256")
 
 

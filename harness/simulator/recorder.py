@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from onethrone.checker.history import Op, OpType, encode
+from onethrone.checker.history import Op, OpType
 
 
 class MemoryRecorder:
@@ -32,7 +32,3 @@ class MemoryRecorder:
     def operation(self, process: int, kind: OpType, f: str, value: Any, server: str, error: str | None = None) -> None:
         """Record a client's op."""
         self.ops.append(Op(len(self.ops), self.now(), process, kind, f, value, None, None, server, error))
-
-    def encoded(self) -> bytes:
-        """The history file."""
-        return b"".join(map(encode, self.ops))

@@ -237,14 +237,12 @@ class _Simulation:
             bug=world.bug,
             parameters=self.parameters,
             settings=self.settings,
-            planned=self.schedule,
             schedule=self.nemesis.recorded(),
             verdict=judge(self.record.ops, save_to),
             ops=self.record.ops,
             failures=world.failures,
             seconds=world.now / SECOND,
             messages=world.network.messages,
-            steps=world.steps,
         )
 
     def reseed(self, seed: int) -> None:

@@ -16,17 +16,12 @@ from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, S
 def save_run(run: SimulatedRun, folder: Path) -> None:
     """Write everything but the servers' journals and logs, which the world writes during the run. Raises OSError."""
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
-    save_recipe(run, folder)
-    (folder / "history.jsonl").write_bytes(run.history())
-    verdict_file.write(run.verdict, folder / "results.json")
-    report_run(folder, run.verdict)
-
-
-def save_recipe(run: SimulatedRun, folder: Path) -> None:
-    """Write the two files from which `onethrone simulate --schedule` repeats the run. Raises OSError."""
     run.schedule.save(folder / "schedule.json")
     inputs = RunInputs(run.seed, run.servers, run.bug, run.settings, run.parameters)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
+    (folder / "history.jsonl").write_bytes(run.history())
+    verdict_file.write(run.verdict, folder / "results.json")
+    report_run(folder, run.verdict)
 
 
 def plan_of(run: SimulatedRun) -> Plan:

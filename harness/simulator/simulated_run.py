@@ -54,8 +54,6 @@ class SimulatedRun:
     servers: int
     bug: str
     parameters: SimulationParameters
-    planned: Schedule
-    """The schedule as it was given or drawn."""
     schedule: Schedule
     """The schedule as it ran: without the faults that did not fit, and with the length of each wait."""
     verdict: Verdict
@@ -68,8 +66,6 @@ class SimulatedRun:
     """The length of the run in simulated time."""
     messages: int
     """Number of messages delivered between servers."""
-    steps: int
-    """Number of steps of all protocol cores."""
 
     def history(self) -> bytes:
         """The history file."""

@@ -187,7 +187,7 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
     assert set(seeds.values()) == {1}
     planned = [entry["job"] for entry in entries(campaign, "plan")]
     final = totals(campaign)
-    unsettled = [*final.aborted.values(), *(each.job for each in (*final.pending.values(), *final.repeats.values()))]
+    unsettled = [*final.aborted.values(), *(each.job for each in final.pending.values())]
     dealt = {job["seed"] for job in planned if job["kind"] == "hosts" and not job.get("canary")}
     assert dealt - seeds.keys() <= {job.seed for job in unsettled}
     assert summary(campaign)["sessions"] == KILLS + 1

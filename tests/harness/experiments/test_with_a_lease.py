@@ -281,7 +281,7 @@ def candidates(tmp_path: Path) -> Path:
 def test_a_plan_gives_candidates_their_own_size_and_refusals_and_other_systems_neither(candidates: Path) -> None:
     plan = plans.from_document({"targets": [{"system": str(candidates)}, {"system": "onethrone"}]})
     lease, own = plan.targets
-    assert (lease.servers, lease.on, own.servers) == ((3,), ("hosts",), (5, 3))
+    assert (lease.servers, own.servers) == ((3,), (5, 3))
     assert "refusals" in plans.fault_sets_of(plan, lease)
     assert "refusals" not in plans.fault_sets_of(plan, own)
 
@@ -315,7 +315,7 @@ def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) 
     runs = RunCounts(valid=1, checked={"mutual-exclusion": 1}, limited=Limited(1, 2.5, "runs/h00001"))
     journal = CampaignJournal(tmp_path)
     journal.write("session", pid=1, length_s=60)
-    journal.write("plan", job=msgspec.to_builtins(Job("h00001", "hosts", "lab:4", "job", 4, "all", 7, 1, "etcd")))
+    journal.write("plan", job=msgspec.to_builtins(Job("h00001", "hosts", "lab:4", "job", 4, "all", 7, "etcd")))
     journal.write("count", id="h00001", runs=msgspec.to_builtins(runs))
     campaign_report.write(tmp_path)
     totals = read_totals(tmp_path)

@@ -423,4 +423,4 @@ def test_times_are_mapped_between_the_transitions_of_one_process() -> None:
 
 
 def test_a_run_time_is_written_like_any_other_duration() -> None:
-    assert [Position(text, "--until").ns / 1e9 for text in ("0", "12.5s", "1m", "2h")] == [0, 12.5, 60, 7200]
+    assert [Position(text).ns / 1e9 for text in ("0", "12.5s", "1m", "2h")] == [0, 12.5, 60, 7200]

@@ -155,7 +155,6 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
         (SimulationParameters(resets=1.5), SimulationParameters(resets=1.5, half_open=0.8)),
         (SimulationParameters(), SimulationParameters(worst_instant=1.0)),
         (SimulationParameters(sync=200_000), SimulationParameters(sync=200_000, worst_instant=1.0)),
-        (SimulationParameters(client_rate=8.0), SimulationParameters(client_rate=8.0, snap_count=16)),
     ],
 )
 def test_a_parameter_changes_the_run_and_breaks_no_promise(
@@ -165,6 +164,19 @@ def test_a_parameter_changes_the_run_and_breaks_no_promise(
     mild, harsh = (simulate(0, schedule=_calm(3, *kills), parameters=parameters) for parameters in (low, high))
     assert mild.history() != harsh.history()
     assert harsh.valid is True
+
+
+@pytest.mark.parametrize("snap_count", [0, 16])
+def test_servers_compact_their_logs_only_with_a_low_snap_count(snap_count: int) -> None:
+    points = set()
+
+    class Watched(Server):
+        def reached(self, point: str) -> None:
+            points.add(point)
+
+    parameters = SimulationParameters(client_rate=8.0, snap_count=snap_count)
+    simulate(0, schedule=_calm(3), parameters=parameters, server_class=Watched)
+    assert ("log-compacted" in points) == bool(snap_count)
 
 
 def test_a_server_that_starts_again_may_die_once_more_before_the_fault_ends() -> None:
