@@ -1,0 +1,15 @@
+"""What we know of a system in a Compose file is found by the name of its log format."""
+
+from onethrone.harness.systems.compose import knowledge
+from onethrone.harness.systems.compose.system import formats
+
+
+def test_each_system_is_found_in_its_own_folder_or_in_the_catalog() -> None:
+    known = {each.name for each in formats() if knowledge.of(each.name) != knowledge.Knowledge()}
+    assert known >= {"etcd", "zookeeper", "nats", "consul", "nomad", "mongodb", "kraft", "vault"}
+
+
+def test_any_other_system_has_no_bounds_and_no_clients() -> None:
+    assumed = knowledge.inspect("patroni", {})
+    assert assumed.no_bounds
+    assert assumed.no_clients
