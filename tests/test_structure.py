@@ -17,9 +17,6 @@ PRODUCT = ("node", "nemesis", "checker", "harness")
 SEAMS = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
 
-OLD_NAMES = ["harness/cli/commands.py", "harness/plan/hosts.py", "harness/plan/toml_document.py"]
-"""Each names `lab` once, as a command or a key that 0.3 has replaced."""
-
 
 def tree_of(file: Path) -> ast.Module:
     return ast.parse(file.read_text(encoding="utf-8"), str(file))
@@ -73,7 +70,7 @@ def test_outside_the_seams_nothing_depends_on_the_name_of_a_system_or_a_kind_of_
         if not relative_path(file).startswith(SEAMS)
         for line in keyed_by(tree_of(file), names)
     ]
-    assert [offender.partition(":")[0] for offender in offenders] == OLD_NAMES
+    assert offenders == []
 
 
 @pytest.mark.parametrize(

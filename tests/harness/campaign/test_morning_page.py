@@ -41,12 +41,12 @@ class SampleCampaign:
         self.folder = folder
         self.journal = CampaignJournal(folder)
         (folder / PLAN).write_text(
-            CampaignPlan(name="night", targets=(Target(), Target("planted"))).to_toml(), encoding="utf-8"
+            CampaignPlan(name="night", targets=(Target(), Target("planted"), Target("etcd", system="etcd"))).to_toml(),
+            encoding="utf-8",
         )
         self.journal.write("session", pid=1, length_s=28800)
 
-    def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False) -> None:
-        target = "planted" if bug and not canary else "plain"
+    def job(self, id_: str, found: JobOutcome, target: str = "plain", *, bug: str = "", canary: bool = False) -> None:
         job = Job(id_, "hosts", "lab:5", target, 5, "all", 7, "onethrone", bug, canary)
         (self.folder / "runs" / id_).mkdir(parents=True)
         outcomes.save(found, self.folder / "runs" / id_)
@@ -89,7 +89,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     saved.mkdir(parents=True)
     (saved / "history.jsonl").write_bytes((HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_bytes())
     (saved / "report.html").write_text("<title>the run's report</title>")
-    messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), bug="forgets-epoch")
+    messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), "planted", bug="forgets-epoch")
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
         victims={"kill": {"LOOKING": 3, "leading broadcast": 1201}},
@@ -99,7 +99,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
         slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
     )
-    messages.job("h00005", JobOutcome(valid=1, coverage=coverage, seconds=2400.0))
+    messages.job("h00005", JobOutcome(valid=40, coverage=coverage, seconds=2400.0), "etcd")
     why = f"n2: no connection {HOSTILE}"
     problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
     messages.job("h00003", JobOutcome(unknown=1, harness=[problem]))
@@ -131,12 +131,12 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
 
 
 def test_the_systems_come_first_and_real_failures_stand_before_planted_ones(page: Page) -> None:
-    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 3 runs. Two leaders shared an epoch.")
+    expect(page.locator("h1")).to_contain_text("Invalid: onethrone failed in 1 of 2 runs. Two leaders shared an epoch.")
     expect(page).to_have_title("invalid · night · Onethrone")
     expect(page.locator("#systems tbody th")).to_have_text(
-        ["onethrone", "onethrone with the planted bug forgets-epoch"]
+        ["onethrone", "onethrone with the planted bug forgets-epoch", "etcd"]
     )
-    expect(page.locator("#systems .status")).to_have_text(["Invalid", "Invalid"])
+    expect(page.locator("#systems .status")).to_have_text(["Invalid", "Invalid", "Valid"])
     cards = page.locator("article.failure")
     expect(cards.locator(".severity")).to_have_text(["critical", "high"])
     expect(cards.nth(1)).to_contain_text("Replayed, and not the same.")
