@@ -27,6 +27,6 @@
 The controller stays small. Anything that reads a history or renders runs in a child process, which may hang
 or die without harm.
 
-A campaign's own files (`campaign.jsonl`, `job.json`, `outcome.json`) keep the keys of version 0.1, so any later version
-can resume it. That is why some fields have another `name` on disk.
+A campaign's own files (`campaign.jsonl`, `job.json`, `outcome.json`) keep their keys, so that a campaign of version 0.4
+can be resumed. That is why some fields have another `name` on disk.
 """

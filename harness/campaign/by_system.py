@@ -71,17 +71,15 @@ class DamageRate(NamedTuple):
     """Such as "Committed values were lost"."""
     rates: tuple[Rate, ...]
     """One for each rate of the failure."""
-    at_least: bool
-    """An earlier version counted some of the runs, and recorded the damage of only a few."""
 
     def __str__(self) -> str:
         rates = join_with_and([str(rate) for rate in self.rates])
-        return f"{self.title} in {'at least ' if self.at_least else ''}{rates}."
+        return f"{self.title} in {rates}."
 
     def among(self, failed: int) -> str:
         """The sentence that follows one about `failed` failing runs."""
         runs = sum(rate.failed for rate in self.rates)
-        share = "each" if runs == failed else f"{'at least ' if self.at_least else ''}{runs:,}"
+        share = "each" if runs == failed else f"{runs:,}"
         of = "them" if len(self.rates) == 1 or runs == failed else f"those {failed:,}"
         return f"{self.title}." if failed == 1 else f"{self.title} in {share} of {of}."
 
@@ -185,7 +183,7 @@ def label(name: str, speedup: float) -> str:
 
 
 def damage(failure: Failure) -> list[str]:
-    """What a run broke, in sentences, worst first.  Of an earlier version's run, only the first violation is known."""
+    """What a run broke, in sentences, worst first.  Without any, the title of its first violation."""
     return failure.damage or [f"{_title(failure.signature.promise, failure.signature.code, failure)}."]
 
 
@@ -255,24 +253,21 @@ _Seen = list[tuple[FailureGroup, Occurrences]]
 
 def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
     counted = [sum((_damage_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
-    at_least = any(each.runs > max(each.damage_known, len(each.notable)) for _, seen in rows for _, each in seen)
     kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.damage_rank(*k))
     return tuple(
         DamageRate(
             *kind,
             _title(*kind, worst),
             tuple(rate._replace(failed=runs[kind]) for (rate, _), runs in zip(rows, counted, strict=True)),
-            at_least,
         )
         for kind in kinds
     )
 
 
 def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
-    """The number of runs by promise and code.  Where an earlier version did not count, those that we know of."""
+    """The number of runs by promise and code."""
     signature = group.failure.signature
-    runs = Counter(seen.damage) | Counter(code for failure in seen.notable for code in set(failure.codes))
-    others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in runs.items()}
+    others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.damage.items()}
     first = {(signature.promise, signature.code): seen.runs}
     return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
 
@@ -343,7 +338,7 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     if not here:  # there are more groups than `GROUPS_MAX`
         return "It broke a promise."
     worst, runs = next((each, rate.failed) for each in here[0].damage for rate in each.rates if _is_of(rate, row))
-    often = "" if row.runs == 1 else f" in {'at least ' if worst.at_least else ''}{quantity(runs, 'run')}"
+    often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
     others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
     return f"{worst.title}{often}.{others}"
 

@@ -5,8 +5,7 @@ The rules:
 1.  Everything is compared system by system. Targets are the same system if their
     program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
     counts by its name, wherever it is. Where a plan has
-    several such targets, their names must match too. A failure is the same if its code is. Versions before 0.3 had no
-    codes, so against their campaigns the promise stands for the code.
+    several such targets, their names must match too. A failure is the same if its code is.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
     if both are equally bad (Fisher's exact test).
 3.  A failure of the earlier campaign is *gone* only if the later one made such runs. Otherwise it was *not run*.
@@ -29,7 +28,6 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.catalog import legacy_name
 from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid
@@ -173,17 +171,17 @@ class _Campaign:
                 message = f"the campaign ran the target {target!r}, which this plan does not have"
                 raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
-    def sides(self, ambiguous: set[tuple[str, str, bool]], *, by_code: bool) -> dict[_Key, _Side]:
+    def sides(self, ambiguous: set[tuple[str, str, bool]]) -> dict[_Key, _Side]:
         """The systems that had a run with a verdict."""
         sides = {}
         for system in self.verdict.systems:
             program = self.programs[system.target]
             if system.counts.valid or system.counts.invalid:
                 key = _Key(*program, system.target if program in ambiguous else "")
-                sides[key] = self._side(system, by_code)
+                sides[key] = self._side(system)
         return sides
 
-    def _side(self, system: SystemResult, by_code: bool) -> _Side:
+    def _side(self, system: SystemResult) -> _Side:
         counts, expected = system.counts, system.target in self.verdict.expected
         covered = self._results.outcomes.of(system.target).coverage
         side = _Side(
@@ -195,8 +193,7 @@ class _Campaign:
         )
         for group in self.verdict.groups:
             if seen := group.occurrences.get(system.target):
-                signature = group.failure.signature
-                code = signature.code if by_code else legacy_name(signature.promise)
+                code = group.failure.signature.code
                 first, runs = side.failures.get(code, (seen.notable[0], 0))
                 side.failures[code] = (first, runs + seen.runs)
         return side
@@ -205,9 +202,8 @@ class _Campaign:
 def compare(before: Path, after: Path) -> CampaignComparison:
     """Compare two campaigns' folders.  Raises UsageError."""
     old, new = _Campaign(before), _Campaign(after)
-    by_code = all(group.failure.signature.code for campaign in (old, new) for group in campaign.verdict.groups)
     ambiguous = {program for each in (old, new) for program, n in Counter(each.programs.values()).items() if n > 1}
-    earlier, later = old.sides(ambiguous, by_code=by_code), new.sides(ambiguous, by_code=by_code)
+    earlier, later = old.sides(ambiguous), new.sides(ambiguous)
     pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
     failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
     alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
@@ -238,7 +234,6 @@ def compare(before: Path, after: Path) -> CampaignComparison:
 
 
 def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
-    # The journal of an earlier version names no release.
     name = (
         f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
     )

@@ -42,12 +42,14 @@ class SmallestCase(NamedTuple):
 
     case: Case
     """Its paths are empty if they are not in the campaign's folder."""
-    size: int
-    """The number of its faults.  Earlier versions did not describe them."""
     rate: Rate
     group: str
     on_hosts: bool
     """False if it was shrunk in the simulator."""
+
+    @property
+    def size(self) -> int:
+        return len(self.case.faults)
 
     @property
     def extent(self) -> str:
@@ -184,19 +186,12 @@ def _details(
 
 def _cases(campaign: Path, group: FailureGroup, speedup: float) -> Iterator[SmallestCase]:
     result = msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp)
-    sized = [(case, len(case.faults)) for case in result.cases]
-    if result.ok and not sized:  # an earlier version recorded one case, in other fields
-        promise = result.promise or group.failure.signature.promise
-        counts = (result.servers, result.case_runs, result.case_failures)
-        paths = (result.folder, result.run or result.folder, result.test)
-        sized = [(Case(promise, "", ["", result.narrative], [], *counts, *paths), result.faults)]
-    for case, size in sized:
+    for case in result.cases:
         test = case.test if kept(campaign, str(Path(case.test).parent)) and _is_test(campaign / case.test) else ""
         folder, run = kept(campaign, case.folder), kept(campaign, case.run)
         rate = Rate(case.failures, case.runs, speedup)
         yield SmallestCase(
             msgspec.structs.replace(case, folder=folder, run=run, test=test),
-            size,
             rate,
             group.id,
             on_hosts=bool(result.status),

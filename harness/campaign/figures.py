@@ -219,12 +219,7 @@ def _describe_target(target: str, words: Vocabulary) -> str:
 
 
 def _describe_state(state: str, words: Vocabulary) -> str:
-    if state in STATES:
-        return state.replace("-", " ").replace("leader", words.leader).replace("follower", words.follower)
-    role = state.partition(" ")[0].upper()  # of an earlier version, which counted roles and phases
-    if role == "LOOKING":
-        return f"without a {words.leader}"
-    return words.role(role) if role in ("LEADING", "FOLLOWING") and not words.zab else state
+    return state.replace("-", " ").replace("leader", words.leader).replace("follower", words.follower)
 
 
 def _matrix(cells: Iterable[tuple[str, str, int]], first: Iterable[str] = ()) -> Matrix:

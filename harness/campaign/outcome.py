@@ -54,8 +54,6 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     """The planted bug; empty for the correct server."""
     expected: bool = False
     """Whether the run's target expects a violation."""
-    shape: str = ""
-    """Versions before 0.3 had no codes, and grouped failures by the shape of the message instead."""
 
     @property
     def is_custom(self) -> bool:
@@ -70,7 +68,7 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def key(self) -> str:
         """The name of the group in a journal."""
-        parts = (legacy_name(self.promise), self.code or self.shape, self.system, self.bug)
+        parts = (legacy_name(self.promise), self.code, self.system, self.bug)
         return "|".join([*parts, "expected"] if self.expected else parts)
 
 
@@ -87,7 +85,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
     folder: str = ""
     """The run's folder, relative to the campaign; empty if it was not saved."""
     damage: list[str] = []
-    """What it broke in plain words, worst first (`checker.damage`).  Earlier versions did not record it."""
+    """What it broke in plain words, worst first (`checker.damage`)."""
     codes: list[str] = []
     """The code of each of these sentences."""
     words: Vocabulary = ZAB
@@ -183,7 +181,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     groups: dict[str, RunsOfJob] = {}
     """Runs that broke a promise, by the key of their signature."""
     checked: dict[str, RunsOfJob] = {}
-    """Promise -> number of valid or invalid runs in which it was tested, and held.  Earlier versions lack it."""
+    """Promise -> number of valid or invalid runs in which it was tested, and held."""
     longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
     limited: Limited = Limited()
@@ -196,11 +194,11 @@ class Tally(msgspec.Struct, omit_defaults=True):
     name_outages: dict[str, RunsOfJob] = {}
     """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
     damage: dict[str, dict[str, RunsOfJob]] = {}
-    """Key of a signature -> code of a violation -> number of its runs that had one.  Earlier versions lack it."""
+    """Key of a signature -> code of a violation -> number of its runs that had one."""
     kept_unsynced: RunsOfJob = 0
     """Runs in which a power cut may have left unsynced data."""
     without_failover: RunsOfJob = 0
-    """The valid runs that judged no failover.  Earlier versions lack it."""
+    """The valid runs that judged no failover.  Version 0.4.0 lacks it."""
     why_no_failover: str = ""
     """The reason of one of those that is unknown by itself (`Verdict.valid_among_many`)."""
 

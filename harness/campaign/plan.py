@@ -474,9 +474,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
 
 
 def _has_default_fault_sets(plan: CampaignPlan) -> bool:
-    """Those of an earlier version count, so that its campaign is resumed with the same faults."""
-    earlier = ("network", ("partition", "flap", "loss", "rate", "slow"))
-    return plan.fault_sets.items() <= {*(CampaignPlan().fault_sets | REFUSALS | MEMBERS).items(), earlier}
+    return plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS | MEMBERS).items()
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:

@@ -36,7 +36,7 @@ class SystemView(NamedTuple):
 
     result: SystemResult
     release: str
-    """Its version, which the names from an earlier version's journal lack."""
+    """Its version."""
     words: Vocabulary
     covered: Coverage
     failure: str

@@ -101,8 +101,6 @@ class Occurrences(msgspec.Struct):
     """See `RunCounts.notable`; in the order in which they were counted."""
     damage: dict[str, int] = {}
     """Code of a violation -> number of these runs that had one."""
-    damage_known: int = 0
-    """Number of the runs that `damage` covers: earlier versions did not record it."""
 
 
 class FailureGroup(msgspec.Struct):
@@ -240,7 +238,7 @@ class FollowUp(msgspec.Struct):
     cases: list[Case] = []
     """The smallest case of each broken promise, the worst promise first.  Their paths start at the campaign.
 
-    A simulated shrink has one.  Earlier versions recorded none.
+    A simulated shrink has one.
     """
 
 
@@ -286,7 +284,7 @@ class Totals:
         self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
         """By target."""
         self.kinds: dict[str, list[str]] = {}
-        """Target -> the kinds of fault that its runs on hosts draw from.  Earlier versions did not record them."""
+        """Target -> the kinds of fault that its runs on hosts draw from."""
         self.canary = CanaryStats()
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -458,14 +456,10 @@ class Totals:
                 group.folders += folders[: FOLDERS_MAX - len(group.folders)]
                 seen = group.occurrences.setdefault(job.target, Occurrences())
                 seen.runs += count
-                seen.damage_known += count if runs.damage.get(key) else 0
                 add_counts(seen.damage, runs.damage.get(key, {}))
                 seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
-                if not seen.notable:  # an earlier version recorded only the first failure of the whole group
-                    first = len(group.occurrences) == 1
-                    folder = group.failure.folder if first else next(iter(folders), "")
-                    seed = group.failure.seed if first else job.seed
-                    seen.notable.append(msgspec.structs.replace(group.failure, folder=folder, seed=seed))
+                if not seen.notable:
+                    raise JournalError(f"no entry describes the failure that {job.id} counts")
 
     def record_of(self, job: Job, outcome: JobOutcome) -> RunCounts:
         """What the journal has to record of a job that is counted next."""
@@ -551,6 +545,9 @@ def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _:
     try:
         for line, entry in enumerate(journal.read(folder), 1):  # noqa: B007
             msgspec.convert(entry, _EntryFields)
+            if entry["what"] == "session" and "kinds" not in entry:
+                remedy = "Start a new one. `onethrone check` still reads each of its runs."
+                raise UsageError("this campaign is from a version before 0.4", where=str(folder), remedy=remedy)
             totals.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:
         what = f"this entry cannot follow those before it: {_why(error)}"

@@ -141,7 +141,7 @@ def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
 
 
 def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
-    """The promises that held or broke in some run.  Empty if an earlier version did not record which ones held."""
+    """The promises that held or broke in some run.  Empty if none held."""
     held = {name for row in rows for name in row.counts.checked}
     failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
     return held and held | {damage.promise for failure in failures for damage in failure.damage}

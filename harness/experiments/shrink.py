@@ -452,8 +452,6 @@ def shrink_on_hosts(
 
 def broken_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]:
     """The promises that a run broke.  One that has some of these codes counts only if it broke with one of them."""
-    if not record.codes:  # an earlier version recorded only the promises that count
-        return record.broken
     constrained = set(map(catalog.promise_of, codes))
     alike = {catalog.promise_of(code) for code in record.codes if code in codes}
     return tuple(promise for promise in record.broken if promise in alike or promise not in constrained)

@@ -116,8 +116,7 @@ def tests_of(run: Path) -> list[Path]:
     search = Path(os.path.realpath(run)).parent.parent.parent
     if (result := load(search)) is None:
         return []
-    cases = result.cases or [Case(result.promise, folder=".", run=result.failing)]  # an earlier version listed none
-    folders = [case.folder for case in cases if _is_same(search, case.run, run)]
+    folders = [case.folder for case in result.cases if _is_same(search, case.run, run)]
     tests = (files.below(search, f"{each}/{PACKED_TEST}") or files.below(search, f"{each}/{TEST}") for each in folders)
     return list(filter(None, tests))
 

@@ -27,8 +27,6 @@ class _FailureGroup(msgspec.Struct):
 
     promise: str = ""
     code: str = ""
-    shape: str = ""
-    """In place of the code, before version 0.3."""
     system: str = ""
     bug: str = ""
 
@@ -57,9 +55,8 @@ class _Summary(msgspec.Struct):
     """The part of `summary.json` that is shown."""
 
     groups: list[_FailureGroup] = []
-    failures: list[msgspec.Raw] | None = None
+    failures: list[msgspec.Raw] = []
     by_system: list[_System] = []
-    """Earlier versions wrote neither of these."""
 
 
 _decoder = msgspec.json.Decoder(_Summary)
@@ -78,7 +75,7 @@ class CampaignExecution(NamedTuple):
 
     @property
     def failures(self) -> int:
-        return len(self.summary.groups if self.summary.failures is None else self.summary.failures)
+        return len(self.summary.failures)
 
 
 class TrendBar(NamedTuple):

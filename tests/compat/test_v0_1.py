@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.totals import read_totals
 from tests.journeys import command
 
 V0_1 = Path(__file__).with_name("v0_1")
@@ -129,6 +131,11 @@ def test_the_plan_of_a_run_is_refused_and_a_copy_of_its_schedule_is_not(results:
     words = ("run", "--dry-run", "--hosts", "lab:3", "--schedule")
     assert "before 0.4" in command.onethrone(*words, hosts_run(results)).expect(254).stderr
     onethrone(*words, shutil.copy(hosts_run(results) / "schedule.json", tmp_path), code=0)
+
+
+def test_the_journal_of_a_campaign_is_refused_whatever_its_plan(results: Path) -> None:
+    with pytest.raises(UsageError, match=r"before 0\.4"):
+        read_totals(one(results, "night/2*"))
 
 
 @pytest.mark.parametrize("words", [("report",), ("check",), ("campaign", "--trust", "--resume")])

@@ -197,7 +197,9 @@ def campaign() -> None:
         "campaign plan.toml",
         1,
         CAMPAIGN,
-        lambda: any(folder.glob("runs/*/*/2*/history.jsonl.gz")) and any(folder.glob("**/test_*.py")),
+        lambda: (
+            any(folder.glob("runs/*/*/2*/history.jsonl.gz")) and '"cases"' in (folder / "campaign.jsonl").read_text()
+        ),
     )
 
 

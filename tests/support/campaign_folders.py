@@ -37,7 +37,7 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
-    journal.write("session", pid=1, length_s=9)
+    journal.write("session", pid=1, length_s=9, kinds={})
     _count(journal, make_job(1, canary=True, bug="half-quorum"), invalid=1)
     groups: set[str] = set()
     for number, run in enumerate(runs, 2):
@@ -49,7 +49,8 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
         save(JobOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
         if isinstance(run, Failure):
             key = run.signature.key
-            _count(journal, job, invalid=1, new=[] if key in groups else [msgspec.to_builtins(run)], groups={key: 1})
+            new = [] if key in groups else [msgspec.to_builtins(run)]
+            _count(journal, job, invalid=1, new=new, notable=new, groups={key: 1})
             groups.add(key)
         else:
             _count(journal, job, valid=1)
@@ -84,7 +85,7 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     state = CampaignState(folder, plan, lambda _: None)
-    state.append("session", pid=1, length_s=9, **session)
+    state.append("session", pid=1, length_s=9, **({"kinds": {}} | session))
     for number, (target, outcome) in enumerate(runs, 1):
         job = Job(f"h{number:05}", "hosts", "lab:3", target, 3, "all", number, system=plan.target(target).system)
         (folder / "runs" / job.id).mkdir(parents=True)

@@ -37,7 +37,7 @@ def held(system: str, *election_ms: float) -> JobOutcome:
     times = Histogram()
     for ms in election_ms:
         times.record(ms)
-    covered = Coverage({"kill": {"leader": 1}}, victims={"kill": {"LOOKING": 1}}, elections={"kill": times})
+    covered = Coverage({"kill": {"leader": 1}}, victims={"kill": {"leader": 1}}, elections={"kill": times})
     return JobOutcome(valid=1, system=system, words=RAFT, coverage=covered)
 
 
@@ -130,9 +130,7 @@ def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("complete", [True, False])
-def test_a_failure_that_an_earlier_version_shrank_has_its_case_and_a_command_to_finish_the_search(
-    tmp_path: Path, complete: bool
-) -> None:
+def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_path: Path, complete: bool) -> None:
     outcome, small = broke("two-leaders"), "failures/g1/small"
     outcome.failures[0].folder = "runs/h00001"
     night = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
@@ -142,7 +140,8 @@ def test_a_failure_that_an_earlier_version_shrank_has_its_case_and_a_command_to_
     for file in (attempt / "schedule.json", night / small / "search.json"):
         file.touch()
     assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
-    result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "folder": small, "run": f"{small}/runs/a/1"}
+    case = {"promise": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
+    result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "cases": [case]}
     with contextlib.closing(CampaignJournal(night)) as journal:
         journal.write("count", id="g1-shrink", said=result | {"complete": complete})
     (failure,) = summary_of(night)["failures"]

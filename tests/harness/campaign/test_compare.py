@@ -12,7 +12,6 @@ import pytest
 from onethrone.harness.campaign.compare import compare, failure_p_value
 from onethrone.harness.campaign.compare_report import table
 from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.outcome import Failure, Signature
 from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
@@ -72,15 +71,6 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
         tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"), plan=WITH_BUG
     )
     assert [failure.change for failure in compare(planted, fake_campaign(tmp_path / "d", None)).failures] == ["not run"]
-
-
-def test_a_campaign_without_codes_is_compared_by_promise(tmp_path: Path) -> None:
-    old = [Failure(Signature("best-history", system="onethrone", shape=shape), "", 1, 1.0) for shape in ("a", "b")]
-    comparison = compare(fake_campaign(tmp_path / "a", *old), fake_campaign(tmp_path / "b", LOST, FELL))
-    assert (comparison.in_both, [(each.change, each.promise) for each in comparison.failures]) == (
-        1,
-        [("new", "epochs")],
-    )
 
 
 def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ SMALL = Path("failures/g1/small")
 
 @pytest.fixture
 def campaign(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """It has one failure, which an earlier version shrank on hosts."""
+    """It has one failure, which was shrunk on hosts."""
     monkeypatch.chdir(tmp_path)
     folder = unpack("campaign-without-plan")
     (folder.parent / "latest").symlink_to(folder.name)
@@ -90,7 +90,8 @@ def test_a_simulated_shrink_has_one_case(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(campaign: Path) -> None:
-    (campaign / SMALL / "test").mkdir(exist_ok=True)
+    shutil.rmtree(campaign / SMALL / "test")
+    (campaign / SMALL / "test").mkdir()
     (campaign / SMALL / "test/test_it.py").write_text("open('ran', 'w')\n")
     (campaign / SMALL / "test/secret").symlink_to("/etc/passwd")
     pack = onethrone("pack", "g1").expect(0).stdout.strip()

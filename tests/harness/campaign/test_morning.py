@@ -7,12 +7,10 @@ import json
 import re
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from onethrone.harness.campaign import junit, markdown, report, results, terminal, webhook
-from onethrone.harness.campaign.outcome import JobOutcome
-from tests.support.campaign_folders import FORGETS, LOSES, TWINS, counted_campaign, night_with_twins, run_of_twin
+from tests.support.campaign_folders import TWINS, counted_campaign, night_with_twins, run_of_twin
 from tests.support.outputs import texts
 
 
@@ -103,10 +101,3 @@ def test_a_night_of_fast_runs_alone_has_not_tested_your_own_timeouts(tmp_path: P
     assert str(results.read(night).gaps[0]) == f"your own timeouts: {why}"
     report.write(night)
     assert ("start a new, longer campaign" in (night / "report.html").read_text()) == (targets == 1)
-
-
-def test_damage_that_an_earlier_version_did_not_count_is_a_lower_bound(tmp_path: Path) -> None:
-    runs: list[tuple[str, JobOutcome]] = [run_of_twin("pysyncobj", *codes) for codes in (FORGETS, LOSES, LOSES)]
-    uncounted = [(target, msgspec.structs.replace(outcome, damage={})) for target, outcome in runs]
-    (failure,) = results.read(counted_campaign(tmp_path / "n", TWINS[1:2], *uncounted)).verdict.failures
-    assert str(failure.damage[0]) == "Committed values were lost in at least 1 of 3 runs."

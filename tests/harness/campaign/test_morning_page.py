@@ -44,7 +44,7 @@ class SampleCampaign:
             CampaignPlan(name="night", targets=(Target(), Target("planted"), Target("etcd", system="etcd"))).to_toml(),
             encoding="utf-8",
         )
-        self.journal.write("session", pid=1, length_s=28800)
+        self.journal.write("session", pid=1, length_s=28800, kinds={})
 
     def job(self, id_: str, found: JobOutcome, target: str = "plain", *, bug: str = "", canary: bool = False) -> None:
         job = Job(id_, "hosts", "lab:5", target, 5, "all", 7, "onethrone", bug, canary)
@@ -62,6 +62,7 @@ class SampleCampaign:
             groups=found.groups,
             harness=len(found.harness),
             new=found.failures,
+            notable=found.failures,
             saved={f.signature.key: [f.folder] for f in found.failures if f.folder},
         )
         self.journal.write("count", id=id_, runs=msgspec.to_builtins(runs))
@@ -92,7 +93,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), "planted", bug="forgets-epoch")
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
-        victims={"kill": {"LOOKING": 3, "leading broadcast": 1201}},
+        victims={"kill": {"follower": 3, "leader": 1201}},
         partitions={"isolate": {"clean 4+1, the leader alone": 2}},
         states={"1 leading broadcast, 4 following broadcast | whole": 900},
         elections={"kill": lengths(300, 310, 1200, 4000)},
@@ -106,7 +107,8 @@ def sample(tmp_path: Path) -> SampleCampaign:
     (tmp_path / problem.log).touch()
     story = f"n3 leads epoch 1; n3 is cut off {HOSTILE}; and unique-leader is broken."
     messages.follow("g1", "replay", ok=True, words="replayed")
-    messages.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")
+    case = {"promise": "unique-leader", "explanation": ["", story], "faults": ["kill", "pause"], "servers": 3}
+    messages.follow("g1", "shrink", ok=True, cases=[case], faults=2, faults_before=18, servers=3, folder="", test="")
     messages.follow("g2", "replay", ok=False, words="replayed, and not the same")
     messages.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated worlds")
     return messages

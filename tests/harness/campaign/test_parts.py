@@ -281,7 +281,7 @@ def test_a_damaged_journal_is_refused_clearly_with_the_line_and_what_to_do(
     tmp_path: Path, line: str, reason: str
 ) -> None:
     state = CampaignJournal(tmp_path)
-    state.write("session", pid=1, length_s=1.0)
+    state.write("session", pid=1, length_s=1.0, kinds={})
     state.write("plan", job=msgspec.to_builtins(make_job(1)))
     state.write("begin", id="h00001", pid=1)
     state.close()
@@ -379,7 +379,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
 def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_is_lost(tmp_path: Path) -> None:
     (tmp_path / "campaign.toml").write_text(CampaignPlan().to_toml())
     state = CampaignJournal(tmp_path)
-    state.write("session", pid=1, length_s=9)
+    state.write("session", pid=1, length_s=9, kinds={})
     for number in (1, 2):
         job = make_job(number)
         folder = tmp_path / "runs" / job.id

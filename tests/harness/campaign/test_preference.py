@@ -43,7 +43,7 @@ def meeting(*met: str) -> JobOutcome:
 def session(folder: Path) -> CampaignState:
     plan = from_document(ETCD)
     state = CampaignState(folder, plan, lambda _: None)
-    state.append("session", pid=1, length_s=9, drawable=forecast.drawable(plan))
+    state.append("session", pid=1, length_s=9, kinds={}, drawable=forecast.drawable(plan))
     return state
 
 
@@ -143,7 +143,7 @@ def test_the_morning_says_whether_coverage_grows_and_marks_the_unseen_pairs(tmp_
     runs = [("plain", meeting("kill:leader", "kill:down"))] * 7 + [("plain", meeting("kill:voter"))]
     folder = counted_campaign(tmp_path / "night", (Target(),), *runs)
     state = CampaignState(folder, from_document({}), lambda _: None)
-    state.append("session", pid=1, length_s=9, drawable={"plain": {"all": ["kill:leader", "stop:booting"]}})
+    state.append("session", pid=1, length_s=9, kinds={}, drawable={"plain": {"all": ["kill:leader", "stop:booting"]}})
     state.close()
     report.write(folder)
     sentence = (

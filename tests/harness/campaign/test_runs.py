@@ -313,9 +313,11 @@ def test_bad_words_are_refused_in_one_line(
     changed.mkdir()
     begun.mkdir()
     (begun / "campaign.toml").write_text(QUICK)
-    (begun / "campaign.jsonl").write_text('{"at":1,"what":"session"}\n')
+    (begun / "campaign.jsonl").write_text('{"at":1,"what":"session","kinds":{}}\n')
     (changed / "campaign.toml").write_text(QUICK)
-    (changed / "campaign.jsonl").write_text('{"at":1,"what":"session"}\n{"at":2,"what":"count","id":"s1","runs":{}}\n')
+    (changed / "campaign.jsonl").write_text(
+        '{"at":1,"what":"session","kinds":{}}\n{"at":2,"what":"count","id":"s1","runs":{}}\n'
+    )
     code, stderr = told(capsys, *(word.format(tmp=tmp_path) for word in words))
     assert code == 254
     assert reason in stderr

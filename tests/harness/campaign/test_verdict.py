@@ -28,7 +28,7 @@ Entries = list[tuple[str, dict[str, Any]]]
 
 ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
 """A plan of one worker, which `make_job` runs at."""
-BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
+BEGUN: Entries = [("session", {"pid": 1, "length_s": 9, "kinds": {}})]
 
 
 def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
@@ -92,7 +92,7 @@ def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came(
     def broke(number: int, promise: str, times: int) -> Entries:
         failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
         new = [msgspec.to_builtins(failure)]
-        return counted(make_job(number), invalid=times, new=new, groups={failure.signature.key: times})
+        return counted(make_job(number), invalid=times, new=new, notable=new, groups={failure.signature.key: times})
 
     result = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
     assert [group.failure.signature.promise for group in result.groups] == ["epochs", "unique-leader", "convergence"]

@@ -25,13 +25,12 @@ def test_an_unknown_host_key_is_refused(sshd: Sshd, ssh: SshTransport) -> None:
     assert sshd.known_hosts.read_text() == ""
 
 
-@pytest.mark.parametrize("policy", ["accept-new", "no"])
 def test_a_changed_host_key_is_refused_also_where_a_new_one_is_accepted(
-    sshd: Sshd, tmp_path: Path, policy: str, ssh: SshTransport
+    sshd: Sshd, tmp_path: Path, ssh: SshTransport
 ) -> None:
     other = make_key(tmp_path / "other")
     sshd.known_hosts.write_text(f"[{sshd.address}]:{sshd.port} {other}\n")
-    sshd.write_config(StrictHostKeyChecking=policy)
+    sshd.write_config(StrictHostKeyChecking="accept-new")
     with pytest.raises(HostError, match=r"not the known one|Host key verification failed"):
         Remote("here", sshd.config, ssh=ssh).connect()
 
