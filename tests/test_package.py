@@ -29,6 +29,7 @@ from packaging.requirements import Requirement
 import onethrone
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
+from tests.support.lab_runs import doubts
 from tests.support.paths import ROOT, SCHEDULES
 
 pytestmark = pytest.mark.slow
@@ -227,7 +228,7 @@ def test_a_run_on_a_lab(user: User) -> None:
     run = user.home / "results/latest"
     verdict = onethrone.load(run).verdict
     assert verdict.valid is not False
-    assert all("CPU time" in reason for reason in verdict.reasons), verdict.summary
+    assert not doubts(verdict)
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
 
 

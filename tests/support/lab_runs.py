@@ -8,7 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from onethrone.checker.history import Op, read
-from onethrone.checker.verdict import check
+from onethrone.checker.results import Reason
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.paths import SCHEDULES
 from tests.support.processes import ONETHRONE
@@ -24,13 +25,18 @@ def latest_run(results: Path) -> Path:
     return (results / "latest").resolve()
 
 
+def doubts(verdict: Verdict) -> list[Reason]:
+    """Why a run is unknown, apart from a lack of CPU time, which any run on a busy machine may meet."""
+    return [reason for reason in verdict.unknown if reason.code != "starved"]
+
+
 def assert_valid_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
     """The latest run is valid.  On a busy machine it may be unknown, but then for that reason alone."""
     output = result.stdout + result.stderr
     assert result.returncode in (0, 2), output
     verdict = check(latest_run(results))
     assert (result.returncode == 0) is (verdict.valid is True), output
-    assert all("CPU time" in reason for reason in verdict.reasons), output
+    assert not doubts(verdict), output
 
 
 def longest_stall_s(run: Path) -> float:

@@ -315,7 +315,7 @@ def test_servers_are_not_blamed_for_a_leader_that_their_hosts_prevented(lab: Lab
     verdict = check(run)
     assert verdict.valid == "unknown"
     assert not verdict.violations
-    assert any("not counted as a violation, because n" in reason for reason in verdict.reasons)
+    assert "hindered" in {reason.code for reason in verdict.unknown}
     for name in NAMES:
         assert on_host(lab, name, "ls /var/lib/onethrone") == ""
 

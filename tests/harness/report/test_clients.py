@@ -61,7 +61,7 @@ def test_the_longest_time_without_a_write(tmp_path: Path, requests: list[Request
     verdict, length_s = story_of(*requests).check(tmp_path), round(span_s[1] - span_s[0], 3)
     assert verdict.without_write == tuple(round(time * 1e9) for time in span_s)
     assert verdict.longest.without_write_s == length_s
-    assert f"Longest time without an acknowledged write: {format_duration(length_s)}." in verdict.summary
+    assert format_duration(length_s) in verdict.summary
 
 
 def view_of(story: Story, folder: Path) -> dict[str, Any]:

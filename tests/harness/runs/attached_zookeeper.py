@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker.verdict import check
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.support.processes import ONETHRONE
 
@@ -75,5 +76,5 @@ def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     result: dict[str, Any] = json.loads(done.stdout)
     assert not result["violations"], result
     if result["valid"] == "unknown":
-        assert "CPU time" in result["summary"], result["summary"]
+        assert "starved" in {reason.code for reason in check(Path(result["run"])).unknown}, result["summary"]
     return result

@@ -183,7 +183,7 @@ def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_recorded_and_the
     assert [op.process for op in hosts.ops("state")] == ["n1", "n2"]
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
-    assert any(reason.startswith("1 line of n2 could not be used (") for reason in verdict.reasons)
+    assert ("events-missing", ("n2",)) in {(reason.code, reason.servers) for reason in verdict.unknown}
 
 
 @pytest.mark.parametrize("what", HOSTILE)
@@ -208,7 +208,7 @@ def test_all_lines_that_can_be_used_count(hosts: LocalHosts) -> None:
     hosts.write("n2", follows(2, 1, 1))
     verdict = hosts.end()
     assert hosts.ops("unreadable") == []
-    assert not [reason for reason in verdict.reasons if "arrived" in reason]
+    assert "events-missing" not in {reason.code for reason in verdict.unknown}
 
 
 def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts) -> None:
@@ -472,7 +472,7 @@ def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) 
     assert [op.value for op in hosts.ops("group")] == [{"group": name, "members": [*HOSTS]} for name in ("a", "b")]
     assert hosts.ops("unreadable") == []
     (violation,) = verdict.violations
-    assert "(group a)" in violation.message
+    assert violation.group == "a"
 
 
 def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_time(tmp_path: Path) -> None:
@@ -485,7 +485,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
     verdict = hosts.end()
     assert [(op.process, op.value["late_ns"]) for op in hosts.ops("starved")] == [("n1", 14_400_000_000)]
     assert [op.value["stood_still"] for op in hosts.ops("recovered")] == [True]
-    assert any(note.startswith("n1 was starved of CPU time") for note in verdict.notes)
+    assert any("n1" in note and "CPU" in note for note in verdict.notes)
 
 
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

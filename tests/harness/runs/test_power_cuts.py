@@ -88,14 +88,14 @@ def test_the_loss_is_put_into_words() -> None:
 
 
 @pytest.mark.parametrize(
-    ("evidence", "place"),
+    ("evidence", "kept"),
     [
-        ({"kept": {"db": "it is large", "log": "so is this"}}, "db (it is large), or in 1 more"),
-        ({"unmodeled": "it uses io_uring"}, "any file of n1 (it uses io_uring)"),
-        ({"lost_bytes": 0}, ""),
+        ({"kept": {"db": "it is large", "log": "so is this"}}, ["it is large", "so is this"]),
+        ({"unmodeled": "it uses io_uring"}, ["it uses io_uring"]),
+        ({"lost_bytes": 0}, []),
     ],
 )
-def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], place: str, tmp_path: Path) -> None:
+def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], kept: list[str], tmp_path: Path) -> None:
     story = good()
     for step, at in (("start", 5.5), ("stop", 6.0)):
         value = {"fault": "cut", "step": step, "hosts": ["n1"], "effects": [{"down": ["n1"]}] * (step == "start")}
@@ -103,7 +103,8 @@ def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], pla
         story.add("nemesis", "ok", "power-cut", value | {"evidence": {"n1": evidence}}, at=at + 0.01)
     verdict = story.check(tmp_path)
     assert verdict.valid is True
-    assert verdict.summary.partition("its loss was not tested in ")[2].partition(".")[0] == place
+    assert list(verdict.kept_unsynced.values()) == kept
+    assert not kept or kept[0] in verdict.summary
 
 
 @pytest.mark.lab

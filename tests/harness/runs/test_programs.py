@@ -21,7 +21,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.program_cache import UnavailableProgram
-from tests.support.lab_runs import assert_valid_unless_starved, latest_run, on_host, onethrone
+from tests.support.lab_runs import assert_valid_unless_starved, doubts, latest_run, on_host, onethrone
 from tests.support.programs import CORRECT, TOY, USURPER, write_toy
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -132,7 +132,10 @@ def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> No
     result = onethrone("bisect", run, "--system", path, "--versions", "1.1,1.3", "--runs", "1", "--json", *results)
     bisection = json.loads(result.stdout)
     (rerun,) = (tmp_path / "results").glob("bisect/2*/runs/1.1/2*/")
-    reasons = check(rerun).reasons
-    assert all("CPU time" in reason for reason in reasons), reasons
-    assert [release["state"] for release in bisection["releases"]] == ["unknown" if reasons else "good", "unknown"]
+    verdict = check(rerun)
+    assert not doubts(verdict)
+    assert [release["state"] for release in bisection["releases"]] == [
+        "unknown" if verdict.unknown else "good",
+        "unknown",
+    ]
     assert "thingd was built for" in bisection["releases"][1]["skipped"]

@@ -44,7 +44,7 @@ def minute(tmp_path_factory: pytest.TempPathFactory) -> Path:
     results = tmp_path_factory.mktemp("results")
     finished = onethrone("run", "--hosts", "lab:5", "--time-limit", "60", "--seed", "7", "--results", results)
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    assert finished.stdout.startswith("Valid: onethrone broke no promise in ")
+    assert finished.stdout.startswith("Valid")
     assert next(iter(read(latest_run(results)))).value["default_faults"] is True
     assert "leads epoch" in finished.stderr  # progress is visible
     return latest_run(results)

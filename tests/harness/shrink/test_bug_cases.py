@@ -13,7 +13,6 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.shrink import case_file
@@ -26,9 +25,6 @@ from tests.support.paths import ROOT, TESTS
 HERE = TESTS / "bugs"
 DOCS = ROOT / "docs" / "node"
 FAULTS_MAX = 6
-TOO_SHORT = {
-    "convergence: the run never showed majority recovery (a healthy majority with one leader while faults remain)",
-}
 KEPT = sorted(file.stem for file in HERE.iterdir())
 
 
@@ -45,9 +41,9 @@ def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_prom
     assert correct.broken == []
     assert correct.failures == []
     # Of a run without any fault, or one that ends before it can elect or write after its last fault, no more is known.
-    too_short = {NO_FAULT} if not case.schedule.faults else TOO_SHORT
-    reasons = [one for one in correct.verdict.unknown if (one.promise, one.code) != ("availability", "no-recovery")]
-    assert {reason.message for reason in reasons} <= too_short
+    too_short = ("convergence", "no-recovery") if case.schedule.faults else (None, "no-fault")
+    reasons = {(reason.promise, reason.code) for reason in correct.verdict.unknown}
+    assert reasons <= {too_short, ("availability", "no-recovery")}
 
 
 def test_every_bug_has_a_saved_case() -> None:

@@ -12,7 +12,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.registry import CATALOG
-from tests.support.lab_runs import longest_stall_s
+from tests.support.lab_runs import doubts, longest_stall_s
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
@@ -53,7 +53,7 @@ def calm_writes(run: Path) -> list[bool]:
 def assert_not_accused(verdict: Verdict, run: Path) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
     assert verdict.violations == []
-    assert all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
+    assert not doubts(verdict)
     writes = calm_writes(run)
     assert 2 * sum(writes) >= len(writes) or longest_stall_s(run)
 
@@ -73,7 +73,7 @@ def test_consul_is_read_back_although_its_gossip_has_lost_a_server(tmp_path: Pat
     schedule = tmp_path / "schedule.json"
     schedule.write_text(json.dumps(json.loads(ISOLATE_LEADER) | {"everyone_at_s": 38, "duration_s": 39}))
     verdict = judge(tmp_path, f"run --system consul/raft_multiplier=1 --schedule {schedule}")
-    assert all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
+    assert not doubts(verdict)
     assert verdict.violations == []
     assert [op.type for op in read(tmp_path / "latest") if op.f == "read-all"] == ["invoke", "ok"] * 3
 

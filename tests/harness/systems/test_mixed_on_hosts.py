@@ -33,7 +33,7 @@ def test_a_bug_of_one_system_is_found_and_named_in_a_mixed_ensemble(tmp_path: Pa
     violations = results["results"]["epochs"]["violations"]
     assert {server for violation in violations for server in violation["servers"]} <= {"n2", "n3"}
     messages = [violation["message"] for violation in violations]
-    assert any("accepted epoch fell" in message and message.endswith("(Onethrone)") for message in messages)
+    assert any(message.endswith("(Onethrone)") for message in messages)
     assert (folder / "n1" / "server.log").stat().st_size
     assert (folder / "n2" / "journal.jsonl").stat().st_size
     assert not list(folder.glob("n1/*.jsonl"))

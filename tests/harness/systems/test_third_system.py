@@ -47,7 +47,7 @@ def test_without_clients_durability_is_not_judged_and_the_report_says_so(judged:
     assert not results["durability"]["judged"]
     assert results["unique-leader"]["judged"]
     assert "not judged: claimant has no client that could write and read" in (folder / "report.html").read_text()
-    assert "durability" in judged["summary"].partition("Could not be tested: ")[2]
+    assert "durability" in judged["untestable"]["promises"]
     assert "acknowledged" not in judged["summary"]
     assert not [op for op in read(folder) if isinstance(op.process, int)]
 

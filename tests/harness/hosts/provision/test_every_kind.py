@@ -264,7 +264,7 @@ def test_hosts_undo_what_a_killed_controller_did_and_clean_removes_its_files(sit
     for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /"):
         assert re.search(trace, during, re.M), during
     disappears("the faults", lambda: site.seen(IN_FORCE), killed, heal_after_s)
-    assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
+    assert "cut-off" in {reason.code for reason in check(site.box.home / "killed" / "latest").unknown}
     disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * heal_after_s)
     wait_for_exit(controller, 60)
     assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)

@@ -11,7 +11,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
 from tests.harness.importer import truth
+from tests.support.lab_runs import doubts
 
 PLAN = """
 name = "etcd"
@@ -44,7 +46,8 @@ def ops(judged: dict[str, Any]) -> list[Op]:
 
 def test_etcd_is_not_accused(judged: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert judged["valid"] is True or all("CPU time" in reason for reason in judged["reasons"]), judged["reasons"]
+    assert judged["valid"] is not False
+    assert not doubts(check(Path(judged["run"])))
 
 
 def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:

@@ -179,7 +179,7 @@ def test_a_clock_fault_reaches_a_candidate_or_is_left_out_by_name(is_static: boo
     )
     [log] = run.folder.glob("**/n1/server.log")
     leads_s = [int(line.split()[1]) for line in log.read_text().splitlines() if line.startswith("ahead")]
-    assert ("Could not be tested: the fault clock" in run.summary) is is_static
+    assert ("clock" in run.verdict.untestable.faults) is is_static
     assert (max(leads_s) - leads_s[0] >= 499) is not is_static
 
 

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import read
+from onethrone.checker.verdict import check
 from tests.findings.rows import HERE
-from tests.support.lab_runs import onethrone
+from tests.support.lab_runs import doubts, onethrone
 
 STREAMS = 8
 
@@ -32,12 +33,13 @@ def test_a_release_that_forgets_votes_is_caught(tmp_path: Path) -> None:
     assert verdict["valid"] is False
     broken = [name for name, result in verdict["results"].items() if result["judged"] and result["valid"] is False]
     assert broken == ["votes", "stored"]
-    assert "no vote in term" in verdict["summary"]
+    assert "vote-not-stored" in {violation["code"] for violation in verdict["results"]["stored"]["violations"]}
 
 
 def test_the_next_release_is_accused_of_nothing(tmp_path: Path) -> None:
     verdict = judged("2.12.4", tmp_path)
-    assert verdict["valid"] is True or all("CPU time" in why for why in verdict["reasons"]), verdict["reasons"]
+    assert verdict["valid"] is not False, verdict["summary"]
+    assert not doubts(check(tmp_path / "latest"))
     assert len(verdict["groups"]) == STREAMS + 1
     ops = list(read(tmp_path / "latest"))
     assert not [op for op in ops if op.f == "unreadable"]

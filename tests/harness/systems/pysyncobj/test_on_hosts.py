@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
+from tests.support.lab_runs import doubts
 
 PLAN = """
 name = "pysyncobj"
@@ -49,7 +51,8 @@ def ops(judged: dict[str, Any]) -> list[Op]:
 
 def test_pysyncobj_is_not_accused(judged: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert judged["valid"] is True or all("CPU time" in reason for reason in judged["reasons"]), judged["reasons"]
+    assert judged["valid"] is not False
+    assert not doubts(check(judged["folder"]))
 
 
 def test_its_votes_its_disks_and_its_values_were_judged(judged: dict[str, Any]) -> None:

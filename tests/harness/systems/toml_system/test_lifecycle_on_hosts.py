@@ -72,7 +72,7 @@ def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_comp
     assert sorted(op.f for op in faults(folder, "ok")) == ["disk-full", "kill", "step-down"]
     stored = {op.process: op.value["accepted_epoch"] for op in read(folder) if op.f == "stored"}
     assert stored == {"n2": 7, "n3": 6}
-    assert "n3 reported epoch 7" in check(folder).summary
+    assert ("epoch-not-stored", ["n3"]) in [(found.code, found.servers) for found in check(folder).violations]
 
 
 def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobody(tmp_path: Path) -> None:

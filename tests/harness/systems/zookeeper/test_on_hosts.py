@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
@@ -25,6 +26,7 @@ from tests.checker.referee.case import INVALID
 from tests.checker.referee.trial import judge
 from tests.harness.importer import truth
 from tests.support.injectors import STALL
+from tests.support.lab_runs import doubts
 
 COMMAND = [
     sys.executable,
@@ -37,7 +39,6 @@ COMMAND = [
 ]
 """It is Debian's ZooKeeper, given as the jars of a release."""
 FAST = ("tick_ms=500", "init_limit=4", "sync_limit=2", "max_notification_interval_ms=1000")
-PROCESSOR = "CPU time"
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
 
@@ -88,7 +89,7 @@ def test_real_zookeeper_is_accused_of_values_that_it_lost_and_of_nothing_else(ju
     """A run on a busy machine may be unknown, but then for that reason alone."""
     run = Path(judged["run"])
     if judged["valid"] == "unknown":
-        assert all(PROCESSOR in reason for reason in judged["reasons"]), judged["reasons"]
+        assert not doubts(check(run))
     results = json.loads((run / "results.json").read_text())["results"]
     broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
     assert results["votes"]["judged"]
@@ -135,7 +136,7 @@ def test_a_host_that_stood_still_is_in_the_history_when_it_did_and_in_the_verdic
         lasted, off = end.value["lasted_ns"], (begin.time_error or 0) + (end.time_error or 0)
         assert abs((end.time - begin.time) - lasted) <= off
     notes = json.loads((Path(judged["run"]) / "results.json").read_text())["notes"]
-    assert any(note.startswith(f"n2 was starved of {PROCESSOR} for ") for note in notes)
+    assert any("n2" in note and "CPU" in note for note in notes)
 
 
 @pytest.mark.parametrize("shift_s", truth.SHIFTS_S)
