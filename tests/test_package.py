@@ -21,6 +21,7 @@ import zipfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib import metadata
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -59,11 +60,19 @@ def closure(requirements: list[str]) -> set[str]:
 
 
 def copy_distribution(name: str, site_packages: Path) -> None:
+    """With the bytecode that it has here.  The user cannot write any, so each command would compile it again."""
     for file in metadata.files(name) or []:
         if ".." not in file.parts and "__pycache__" not in file.parts:
-            target = site_packages / file
-            target.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(str(file.locate()), target)
+            source, target = str(file.locate()), str(site_packages / file)
+            copy_file(source, target)
+            if file.suffix == ".py" and os.path.exists(cache_from_source(source)):
+                copy_file(cache_from_source(source), cache_from_source(target))
+
+
+def copy_file(source: str, target: str) -> None:
+    Path(target).parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy2(source, target)  # bytecode is valid only for a source of the same date
+    os.chmod(target, 0o644)
 
 
 def build_wheel(source: Path, folder: Path) -> Path:
@@ -222,7 +231,9 @@ def test_a_campaign_is_planned(user: User) -> None:
 
 
 @pytest.mark.lab
+@pytest.mark.parametrize("user", ["wheel"], indirect=True)
 def test_a_run_on_a_lab(user: User) -> None:
+    """`test_pytest_plugin.py` makes labs with the editable install, beside a user's node.py."""
     shutil.copy(SCHEDULES / "held-cut.json", user.home)
     user.run("onethrone", "run", "--hosts", "lab:3", "--schedule", "held-cut.json", codes=(0, 2))
     run = user.home / "results/latest"

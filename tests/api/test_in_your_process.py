@@ -78,15 +78,3 @@ def test_a_silent_run_is_healed_and_judged_before_ctrl_c_reaches_its_caller(tmp_
     assert "ended-early" in [reason.code for reason in run.warnings]
     assert [op.value["step"] for op in run.ops() if op.process == "nemesis" and op.type == "ok"] == ["start", "stop"]
     assert "f1 pause" in (run.folder / "controller.log").read_text()
-
-
-@pytest.mark.lab
-@pytest.mark.slow
-def test_a_run_on_hosts_can_be_repeated_from_its_folder(tmp_path: Path) -> None:
-    kill = {"kind": "kill", "targets": "leader", "until": "converged"}
-    run = onethrone.run(schedule=[kill], seed=1, results=tmp_path, name="mine")
-    assert run.valid is not False, run.summary
-    assert run.folder.parent == tmp_path / "mine"
-    assert "f1" in [election.fault for election in run.elections]
-    assert run.command == f"onethrone run --schedule {run.folder}"
-    assert onethrone.simulate(seed=1, schedule=run.folder, results=tmp_path).valid

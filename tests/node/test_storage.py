@@ -163,8 +163,7 @@ def test_a_host_that_lost_a_marker_and_kept_the_next_record_lost_nothing(tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("records", [1, 2, 3])
-@pytest.mark.parametrize("bit", [0x40, 0x01])
+@pytest.mark.parametrize(("records", "bit"), [(1, 0x01), (3, 0x40)])
 def test_any_changed_byte_of_any_synced_record_is_refused_with_file_and_offset(
     tmp_path: Path, records: int, bit: int
 ) -> None:

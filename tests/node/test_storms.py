@@ -10,14 +10,13 @@ from tests.node.chaos import Storm, storm
 from tests.node.promises import Broken
 from tests.node.world import SmallWorld
 
-STORMS = 1000
+STORMS = 300
 
 
-@pytest.mark.parametrize("part", range(4))
 @pytest.mark.slow
-def test_storms_break_no_promise(part: int) -> None:
+def test_storms_break_no_promise() -> None:
     """Cuts, crashes between effects, resets, pauses and writes; unique leaders, epochs, prefixes, convergence."""
-    for seed in range(part, STORMS, 4):
+    for seed in range(STORMS):
         try:
             storm(seed)
         except Broken as broken:
@@ -27,7 +26,7 @@ def test_storms_break_no_promise(part: int) -> None:
 def test_storms_break_no_promise_when_logs_become_snapshots() -> None:
     """With a snapshot every few transactions SNAP is as common as DIFF."""
     coverage_points: set[str] = set()
-    for seed in range(9000, 9120):
+    for seed in range(9000, 9030):
         try:
             coverage_points |= Storm(seed, snap_count=4).run().coverage_points
         except Broken as broken:

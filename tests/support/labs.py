@@ -32,7 +32,7 @@ def as_a_user(folder: Path, sub_ids: str, program: str, before: str = ":") -> su
     for name in ("subuid", "subgid"):
         (folder / name).write_text(sub_ids)
     # The repository may be where only root can read.
-    shutil.copytree(ROOT / "onethrone", folder / "code" / "onethrone", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(ROOT / "onethrone", folder / "code" / "onethrone")
     folder.chmod(0o755)
     (folder / "program.py").write_text(program)
     mounts = "; ".join(

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import gzip
+import multiprocessing
 import os
 import resource
 import subprocess
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO
 
@@ -16,18 +18,29 @@ from onethrone.harness.common import files
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import good
-from tests.support.processes import ONETHRONE
+from tests.journeys.command import CommandResult, onethrone
 
 MEMORY_BYTES = 4 << 30
 """Address space of a command; what reads /dev/zero takes more within seconds."""
 
 
-def called(*argv: object, deadline_s: float = 120) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [*ONETHRONE, *map(str, argv)], capture_output=True, text=True, check=False, timeout=deadline_s,
-        stdin=subprocess.DEVNULL,
-        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES)),
-    )  # fmt: skip
+Command = Callable[..., CommandResult]
+
+
+@pytest.fixture(scope="module")
+def called() -> Iterator[Command]:
+    """Runs commands in a process with little memory.  They share it, because imports take most of their time."""
+    limit = (resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    with multiprocessing.get_context("spawn").Pool(1, resource.setrlimit, limit) as pool:
+
+        def call(*argv: str | Path, deadline_s: float = 120) -> CommandResult:
+            try:
+                return pool.apply_async(onethrone, argv).get(deadline_s)
+            except multiprocessing.TimeoutError:
+                pool.terminate()  # or every later test would wait as long
+                raise
+
+        yield call
 
 
 def hostile(kind: str, path: Path) -> Path:
@@ -64,10 +77,12 @@ def hostile(kind: str, path: Path) -> Path:
         ("system", "check", "harness/systems/catalog/redis-sentinel.toml", "--log", "{it}"),
     ],
 )
-def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kind: str, argv: tuple[str, ...]) -> None:
+def test_a_path_that_is_no_file_is_refused_with_one_sentence(
+    called: Command, tmp_path: Path, kind: str, argv: tuple[str, ...]
+) -> None:
     it = hostile(kind, tmp_path / "it")
     done = called(*(word.format(it=it) for word in argv))
-    assert done.returncode == 254, done
+    assert done.code == 254, done
     assert str(it) in done.stderr or "/dev/zero" in done.stderr
     assert "Traceback" not in done.stderr
     assert done.stdout == ""
@@ -96,27 +111,27 @@ def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ],
 )
 def test_a_file_of_a_runs_folder_that_is_none_is_refused(
-    saved_run: Path, tmp_path: Path, kind: str, name: str, argv: tuple[str, ...]
+    called: Command, saved_run: Path, tmp_path: Path, kind: str, name: str, argv: tuple[str, ...]
 ) -> None:
     run = tmp_path / "run"
     subprocess.run(["cp", "-r", saved_run, run], check=True)
     (run / name).unlink(missing_ok=True)
     hostile(kind, run / name)
     done = called(*(word.format(run=run) for word in argv))
-    assert done.returncode == 254, done
+    assert done.code == 254, done
     assert str(run) in done.stderr
     assert "Traceback" not in done.stderr
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device"])
-def test_a_report_does_without_a_journal(saved_run: Path, tmp_path: Path, kind: str) -> None:
+def test_a_report_does_without_a_journal(called: Command, saved_run: Path, tmp_path: Path, kind: str) -> None:
     run = tmp_path / "run"
     subprocess.run(["cp", "-r", saved_run, run], check=True)
     (run / "n1/journal.jsonl").unlink(missing_ok=True)
     hostile(kind, run / "n1/journal.jsonl")
     done = called("report", str(run))
-    assert done.returncode == 0, done
+    assert done.code == 0, done
 
 
 def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -> None:
@@ -130,12 +145,12 @@ def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("line", [b"\0" * 1000, b"\n" * 1000, b'{"index":0}\n' * 100], ids=["nul", "empty", "same"])
-def test_a_small_file_that_unpacks_to_gigabytes_is_refused(tmp_path: Path, line: bytes) -> None:
+def test_a_small_file_that_unpacks_to_gigabytes_is_refused(called: Command, tmp_path: Path, line: bytes) -> None:
     path = tmp_path / "history.jsonl.gz"
     path.write_bytes(gzip.compress(line * 1000) * 2000)  # a file of gzip may have many members
     assert path.stat().st_size < 10 << 20
     done = called("check", path, deadline_s=60)
-    assert done.returncode == 254
+    assert done.code == 254
     assert "expands to more than 200 times its size" in done.stderr
 
 
@@ -165,11 +180,13 @@ def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkey
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [b"", b"garbage", b"\xff\xfe\x00", b"garbage\n", b'{"index": 0'])
 @pytest.mark.parametrize("argv", [("report", "--to", "edn"), ("check",)])
-def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, argv: tuple[str, ...]) -> None:
+def test_what_holds_no_op_is_refused_and_gives_no_file(
+    called: Command, tmp_path: Path, text: bytes, argv: tuple[str, ...]
+) -> None:
     (tmp_path / "history.jsonl").write_bytes(text)
     out = tmp_path / "out"
     done = called(*argv, tmp_path / "history.jsonl", *(("--out", out) if argv[0] != "check" else ()))
-    assert done.returncode == 254
+    assert done.code == 254
     assert f"{tmp_path}/history.jsonl" in done.stderr
     assert not out.exists()
 

@@ -148,17 +148,6 @@ def write(run: Run, host: str, script: str, *arguments: object) -> None:
     )  # fmt: skip
 
 
-def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_recorded(run: Run) -> None:
-    write(run, "n2", HOSTILE)
-    until(lambda: sum(op.f == "unreadable" for op in run.ops()) == 6, "every line is an op")
-    verdict, _ = run.end()
-    accuses_nobody(verdict)
-    assert "stopped" in [op.f for op in run.ops() if op.process == "n2"], "n2 is heard after them"
-    streams = run.ops()[-1].value["streams"]
-    assert streams["n2"]["sent"] == streams["n2"]["received"] + 6
-    assert streams["n1"]["sent"] == streams["n1"]["received"]
-
-
 def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violation(run: Run) -> None:
     leader, epoch = [
         (op.process, op.value["epoch"]) for op in run.ops() if op.f == "state" and op.value["established"]
@@ -168,6 +157,11 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
     verdict, _ = run.end()
     assert verdict.valid is False
     assert "unique-leader" in verdict.broken
+    assert sum(op.f == "unreadable" for op in run.ops()) == 6
+    assert "stopped" in [op.f for op in run.ops() if op.process == f"n{other}"], "it is heard to the end"
+    streams = run.ops()[-1].value["streams"]
+    missing = {host: streams[host]["sent"] - streams[host]["received"] for host in ("n1", f"n{other}")}
+    assert missing == {"n1": 0, f"n{other}": 6}
 
 
 @SHORT_FINAL_READS

@@ -25,10 +25,12 @@ def test_what_a_test_did_is_repeated_on_hosts_and_in_the_simulator(tmp_path: Pat
     assert 'id="your-notes"' in (folder / "report.html").read_text(encoding="utf-8")
     cut, kill = schedules.load(folder / "schedule.json").faults
     assert (cut.after, kill.after, kill.targets) == ("converged", "converged", "@f1")
-    for repeat in (
-        onethrone.run(schedule=folder, results=tmp_path),
-        onethrone.simulate(seed=2, schedule=folder, results=tmp_path),
-    ):
+    run = onethrone.run(schedule=folder, results=tmp_path, name="mine")
+    assert run.folder.parent == tmp_path / "mine"
+    assert run.command == f"onethrone run --schedule {run.folder}"
+    assert "f1" in [election.fault for election in run.elections]
+    for repeat in (run, onethrone.simulate(seed=2, schedule=folder, results=tmp_path)):
+        assert repeat.valid is not False, repeat.summary
         steps = [op for op in history.read(repeat.folder) if op.process == "nemesis" and op.type == "invoke"]
         order = [(op.f, op.value["step"]) for op in steps]
         assert order[:2] == [("partition", "start"), ("kill", "start")]

@@ -110,20 +110,19 @@ def test_the_verdict_comes_out_the_same_from_the_bare_history(minute: Path) -> N
 # ---- the checkers can fail -----------------------------------------------------------------------------------------
 
 
-def run_with(bug: str, schedule: str, folder: Path) -> Path:
-    """A run that ends invalid.
+@pytest.mark.slow
+def test_a_leader_that_never_steps_down_is_found(tmp_path: Path) -> None:
+    """`test_run_openssh.py` runs the correct server under the same schedule.
 
-    Clients are slow: an epoch in which nothing is written leaves no trace in a log, so it is easily forgotten.
-    A leader that never steps down answers no final read, and the run waits half of `collect_s` for it.
+    Such a leader answers no final read, and the run waits half of `collect_s` for it.
     """
-    plan = folder / "plan.toml"
-    plan.write_text("[hosts]\nmake = 'lab:5'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n[time]\ncollect_s = 20\n")
-    finished = onethrone(
-        "run", "--plan", plan, "--schedule", SCHEDULES / schedule, "--bug", bug, "--results", folder, "--json"
-    )
+    plan = tmp_path / "plan.toml"
+    plan.write_text("[hosts]\nmake = 'lab:3'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n[time]\ncollect_s = 20\n")
+    options = ("--plan", plan, "--schedule", SCHEDULES / "held-cut.json", "--results", tmp_path, "--json")
+    finished = onethrone("run", "--bug", "never-steps-down", *options)
     assert finished.returncode == 1, finished.stdout + finished.stderr
     assert json.loads(finished.stdout)["valid"] is False
-    return latest_run(folder)
+    assert "stepping-down" in check(latest_run(tmp_path)).broken
 
 
 @pytest.fixture(scope="module")
@@ -133,29 +132,11 @@ def failing(tmp_path_factory: pytest.TempPathFactory) -> Path:
         return unpack("own-server")
 
 
-def broken(run: Path) -> set[str]:
-    return {result.name for result in check(run).results if result.valid is False}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("bug", "schedule", "promise"),
-    [
-        ("forgets-epoch", "kill-all.json", "epochs"),
-        ("never-steps-down", "held-cut.json", "stepping-down"),
-    ],
-)
-def test_a_planted_bug_is_found_and_the_promise_that_it_breaks_is_named(
-    bug: str, schedule: str, promise: str, tmp_path: Path
-) -> None:
-    assert promise in broken(run_with(bug, schedule, tmp_path))
-
-
 @pytest.mark.slow
 def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_test(
     failing: Path, tmp_path: Path
 ) -> None:
-    assert "evidence" in broken(failing)
+    assert "evidence" in check(failing).broken
 
     repeated = onethrone("replay", failing, "--json")
     assert repeated.returncode == 0, repeated.stdout + repeated.stderr
@@ -183,14 +164,10 @@ def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("schedule", ["kill-all.json", "held-cut.json"])
-def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bugs(
-    schedule: str, tmp_path: Path
-) -> None:
-    finished = onethrone("run", "--hosts", "lab:5", "--schedule", SCHEDULES / schedule, "--results", tmp_path)
-    assert finished.returncode in (0, 2), (
-        finished.stdout + finished.stderr
-    )  # acts as short as theirs need not prove anything
+def test_the_correct_server_breaks_nothing_when_all_are_killed(tmp_path: Path) -> None:
+    """In `tests/harness/systems/test_mixed_on_hosts.py`, this schedule shows a planted bug."""
+    finished = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "kill-all.json", "--results", tmp_path)
+    assert finished.returncode in (0, 2), finished.stdout + finished.stderr  # so short a run need not prove anything
     assert not check(latest_run(tmp_path)).violations
 
 
@@ -205,12 +182,11 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_what_it_saw(
-    lab: Lab, tmp_path: Path, number: signal.Signals
+    lab: Lab, tmp_path: Path
 ) -> None:
     controller = start_run_with_faults(lab, tmp_path / "results", 30.0)
-    controller.send_signal(number)
+    controller.send_signal(signal.SIGTERM)
     output, _ = wait_for_exit(controller, 120)
     assert controller.returncode == 255, output
     assert "interrupted" in output

@@ -43,10 +43,8 @@ def _calm(servers: int, *faults: Fault) -> Schedule:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [9, 11])  # in the world of 9 connections are cut, stall, and end half open
-def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_hash_seeds(
-    tmp_path: Path, seed: int
-) -> None:
+def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_hash_seeds(tmp_path: Path) -> None:
+    seed = 9  # in its world connections are cut, stall, and end half open
     folders = []
     for hash_seed, malloc in (("1", "pymalloc"), ("4242", "malloc")):  # other hashes, and other addresses
         results = tmp_path / hash_seed

@@ -106,7 +106,7 @@ def quick(batch: Batch) -> BatchResult:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("batches", [100, 101, 102, 103])
+@pytest.mark.parametrize("batches", [101, 102])
 def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
     batches: int, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

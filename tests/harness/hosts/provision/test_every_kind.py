@@ -55,13 +55,14 @@ ON_REQUEST = [pytest.mark.vms, pytest.mark.timeout(1800)]
 MADE = [
     pytest.param(HostKind("lab:3"), id="lab", marks=ON_REQUEST),  # nearly every other lab test runs on this kind
     pytest.param(HostKind("lab:3", ordinary=True), id="lab-without-root"),
-    pytest.param(HostKind("containers:3", Recipe()), id="containers", marks=pytest.mark.containers),
     pytest.param(
         HostKind("containers:3@trixie", Recipe("trixie"), ordinary=True), id="trixie-without-root", marks=ON_REQUEST
     ),
     pytest.param(HostKind("vms:3", Recipe(boots=True), pace=8), id="machines", marks=ON_REQUEST),
 ]
+CONTAINERS = pytest.param(HostKind("containers:3", Recipe()), id="containers", marks=pytest.mark.containers)
 GIVEN = pytest.param(HostKind("containers:3", Recipe(), sudo=True), id="sudo", marks=pytest.mark.containers)
+"""The same hosts as `CONTAINERS`, so a test needs only one of the two."""
 
 LOGINS = {
     "n1": ("", ""),
@@ -181,7 +182,7 @@ def disappears(description: str, remaining: Callable[[], object], since: float, 
         time.sleep(0.25)
 
 
-@pytest.mark.parametrize("kind", MADE)
+@pytest.mark.parametrize("kind", [*MADE, CONTAINERS])
 def test_nothing_but_the_image_is_left_when_controller_supervisor_and_init_are_killed(kind: HostKind) -> None:
     with sandbox(ordinary=kind.ordinary) as box:
         site, before = Site(kind, box), box.traces()

@@ -23,6 +23,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.cluster import open_cluster
+from tests.journeys import command
 from tests.support.paths import ROOT
 
 DEADLINE_S = 120
@@ -134,8 +135,7 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
 @pytest.mark.parametrize("argv", [["run"], ["hosts", "check"], ["hosts", "up", "--dir", "x"]])
 @pytest.mark.parametrize("text", ["lab", "lab:0", "lab:99999999999", "lba:5"])
 def test_every_command_refuses_a_wrong_text_alike(argv: list[str], text: str) -> None:
-    done = onethrone(*argv, "--hosts", text)
-    assert done.returncode == 254
+    done = command.onethrone(*argv, "--hosts", text).expect(254)
     with pytest.raises(UsageError) as caught:
         registry.parse(text)
     assert done.stderr == f"onethrone: {caught.value}\n"
