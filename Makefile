@@ -31,18 +31,18 @@ EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or 
 ON_REQUEST := attach or benchmark or catalog or compose or incidents or leases or long_journey or members or vms
 
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
-	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest SPARE_TESTERS=1 MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MYPY_ARGS='-p onethrone' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-test-all: test ## That, and the slow tests, real systems, the browser, containers and the docs
+test-all: test ## That, and the slow tests, real systems, the browser, containers, the docs and the types of the tests
 	@$(MAKE) test-packages
-	@$(MAKE) --jobs=2 --output-sync image docs
+	@$(MAKE) --jobs=3 --output-sync image docs check
 	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
 check: $(TOOLS) ## Style, types and the rules for imports
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/mypy
+	$(BIN)/mypy $(MYPY_ARGS)
 
 docs: $(TOOLS) ## Build the documentation site into build/site
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
@@ -97,10 +97,9 @@ suite: $(if $(NAME),$(TOOLS) host-packages test-packages) ## A long suite: make 
 
 ##@ Regenerate files
 
-UV ?= uv
-LOCK = $(UV) pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
+LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
 
-lock: ## The two lock files, from pyproject.toml; needs uv
+lock: $(TOOLS) ## The two lock files, from pyproject.toml
 	$(LOCK) --extra dask --extra dev --extra docs -o requirements.lock
 	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
 
@@ -114,20 +113,19 @@ failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md;
 
 # Tests on a lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and the
 # second yields the processor to the first, whose servers have deadlines.  TESTERS is the number of processes in each
-# half: with four runs on hosts at once on two cores, some servers miss their deadlines.  In the first tier the second
-# half gets a spare process: it ends last, and two processes that sometimes wait do not fill two cores.
-TESTERS ?= 2
-SPARE_TESTERS = 0
-PARALLEL = --dist loadfile --durations=10
+# half: with four runs on hosts at once on two cores, some servers miss their deadlines.
+TESTERS ?= 3
+# xdist would leave the files with the fewest tests to the end, and many of those take the longest.
+PARALLEL = -n $(TESTERS) --dist loadfile --no-loadscope-reorder --durations=10
 
 pytest:
 	@$(MAKE) --jobs=2 --keep-going pytest-lab pytest-rest
 
 pytest-lab: $(BYTECODE)
-	$(PYTEST) -n $(TESTERS) $(PARALLEL) -m 'lab and ($(MARKERS))'
+	$(PYTEST) $(PARALLEL) -m 'lab and ($(MARKERS))'
 
 pytest-rest: $(BYTECODE)
-	nice -n 5 $(PYTEST) -n $$(($(TESTERS) + $(SPARE_TESTERS))) $(PARALLEL) -m 'not lab and ($(MARKERS))'
+	nice -n 5 $(PYTEST) $(PARALLEL) -m 'not lab and ($(MARKERS))'
 
 # Compiling the tests takes 15 s.  Without this step, every process does that at the same time.  They report any errors.
 $(BYTECODE): $(TOOLS)
@@ -138,17 +136,24 @@ $(BYTECODE): $(TOOLS)
 image: $(RUNTIME)
 	-$(BIN)/onethrone hosts images build
 
-$(RUNTIME): requirements-runtime.lock pyproject.toml
+$(BIN)/pip:
 	@tools/require $(PYTHON):python3
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || tools/require -f python3-venv
 	$(PYTHON) -m venv $(VENV)
+
+$(RUNTIME): requirements-runtime.lock pyproject.toml | $(BIN)/pip
 	$(PIP) --require-hashes -r requirements-runtime.lock
 	$(PIP) --no-deps -e .
 	@touch $@
 
-$(TOOLS): $(RUNTIME) requirements.lock
-	$(PIP) --require-hashes -r requirements.lock
-	@touch $@
+# uv installs in 6 s what takes pip a minute.  It does not read pip's configuration, so behind a mirror it may fail.
+install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(1) || $(PIP) $(1)
+
+$(TOOLS): requirements.lock pyproject.toml | $(BIN)/pip
+	awk '/^[a-z]/ { is_uv = /^uv==/ } is_uv' requirements.lock | $(PIP) --require-hashes -r /dev/stdin
+	$(call install,--require-hashes -r requirements.lock)
+	$(call install,--no-deps -e .)
+	@touch $(RUNTIME) $@
 
 host-packages:
 	@tools/require sshd:openssh-server ssh:openssh-client nft:nftables ip:iproute2 unshare:util-linux newuidmap:uidmap umoci:umoci

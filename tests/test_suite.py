@@ -19,6 +19,12 @@ def test_helpers_are_not_imported_from_test_files() -> None:
     assert {file: lines for file, lines in imports.items() if lines} == {}
 
 
+def test_no_helper_marks_a_test_as_needing_a_lab() -> None:
+    """`pytest_ignore_collect` looks for the marker in the test's own file, and would leave such a test out."""
+    helpers = [file for file in TESTS.rglob("*.py") if not file.match("test_*.py")]
+    assert [file for file in helpers if "mark.lab" in file.read_text(encoding="utf-8")] == [TESTS / "conftest.py"]
+
+
 @pytest.mark.parametrize("package", ["checker", "harness", "nemesis", "node"])
 def test_folders_of_tests_mirror_the_packages(package: str) -> None:
     folders = {file.parent.relative_to(TESTS) for file in (TESTS / package).rglob("test_*.py")}
