@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import atexit
 import faulthandler
+import gc
 import signal
 import sys
+
+# Python would otherwise take every module apart as it exits, which costs a command or a worker up to 0.2 s.
+atexit.register(gc.freeze)
 
 
 def main(arguments: list[str] | None = None) -> None:

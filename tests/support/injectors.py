@@ -26,10 +26,11 @@ STALL = f"{STOP} && sleep 0.6 && kill -CONT $pid"
 
 def wait_for(condition: Callable[[], Any], description: str, deadline_s: float = DEADLINE_S) -> Any:
     """Return the condition's first true value; fail after the deadline."""
-    deadline = time.monotonic() + deadline_s
+    began = time.monotonic()
     while not (result := condition()):
-        assert time.monotonic() < deadline, f"not within {deadline_s:g} s: {description}"
-        time.sleep(0.02)
+        waited_s = time.monotonic() - began
+        assert waited_s < deadline_s, f"not within {deadline_s:g} s: {description}"
+        time.sleep(min(0.02 + waited_s / 5, 0.25))  # most conditions start processes on a host
     return result
 
 

@@ -64,7 +64,7 @@ def hostile(kind: str, path: Path) -> Path:
     [
         ("check", "{it}"),
         ("report", "{it}"),
-        ("report", "--to", "edn", "{it}"),
+        ("report", "--to", "edn", "--out", "{it}.edn", "{it}"),
         ("replay", "{it}"),
         ("run", "--hosts", "lab:3", "--plan", "{it}"),
         ("run", "--hosts", "lab:3", "--schedule", "{it}"),

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.journeys.command import onethrone
+
 BEGIN = """if True:
     import os, signal, sys
     class Here:
@@ -60,7 +62,7 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
         from onethrone.harness.cli import main
         main()
     """
-    argv = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "4", "--results", str(tmp_path)]
+    argv = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "2", "--results", str(tmp_path)]
     with subprocess.Popen(
         [sys.executable, "-c", hold, *argv, "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
@@ -107,11 +109,7 @@ def test_an_error_is_json_too_where_json_is_asked_for(tmp_path: Path) -> None:
         ["report", "--json"],
         ["simulate", "--json", "--schedule"],
     ):
-        result = subprocess.run(
-            [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *argv, str(tmp_path / "none")],
-            capture_output=True, text=True, check=False, timeout=60,
-        )  # fmt: skip
-        assert result.returncode == 254
+        result = onethrone(*argv, tmp_path / "none").expect(254)
         (error,) = json.loads(result.stdout).values()
         assert str(tmp_path / "none") in error
         assert error in result.stderr

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
-import sys
 from importlib import resources
 from pathlib import Path
 
@@ -18,18 +16,9 @@ from onethrone.harness.report.page import scripts
 from onethrone.harness.results import version
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from tests.journeys.command import onethrone
 from tests.support.outputs import texts
 from tests.support.paths import HISTORIES
-
-
-def onethrone(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 @pytest.fixture
@@ -43,7 +32,7 @@ def run(tmp_path: Path) -> Path:
 
 def test_a_runs_folder_gets_its_report_and_the_command_that_runs_its_schedule_again(run: Path) -> None:
     process = onethrone("report", run)
-    assert (process.returncode, process.stdout, process.stderr) == (0, f"{run}/report.html\n", "")
+    assert (process.code, process.stdout, process.stderr) == (0, f"{run}/report.html\n", "")
     page = (run / "report.html").read_text()
     assert f"onethrone run --schedule &#39;{run}&#39;" in page
     assert check(run).headline in page
@@ -53,7 +42,7 @@ def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     history = shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", tmp_path / "x.jsonl")
     process = onethrone("report", "--json", history)
     assert json.loads(process.stdout) == {"report": str(tmp_path / "x.html"), "valid": False}
-    assert process.returncode == 0
+    assert process.code == 0
     assert "What broke" in (tmp_path / "x.html").read_text()
 
 
@@ -71,7 +60,7 @@ def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, 
     make(tmp_path)  # type: ignore[operator]
     before = sorted(tmp_path.rglob("*"))
     process = onethrone("report", tmp_path / "x")
-    assert process.returncode == 254
+    assert process.code == 254
     assert message in process.stderr
     assert "Traceback" not in process.stderr
     assert sorted(tmp_path.rglob("*")) == before
@@ -80,7 +69,7 @@ def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, 
 @pytest.mark.slow
 def test_a_report_that_cannot_be_written_says_where(run: Path) -> None:
     process = onethrone("report", run, "--out", run / "none" / "report.html")
-    assert process.returncode == 254
+    assert process.code == 254
     assert f"{run}/none/report.html: the report cannot be written" in process.stderr
 
 
@@ -114,7 +103,7 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     assert "2026-12-01 18:00:00 UTC" in (folder / "report.html").read_text(encoding="utf-8")
     fine = tmp_path / "fine"
     fine.mkdir()
-    simulate(1, settings=SimulatorSettings(duration_s=31.0), save_to=fine)
+    simulate(1, servers=3, settings=SimulatorSettings(duration_s=31.0), save_to=fine)
     assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("</header>")[0]
 
 

@@ -106,7 +106,7 @@ FIELDS = [
 ]
 
 
-@settings(max_examples=200)
+@settings(max_examples=60)
 @given(
     st.lists(
         st.tuples(

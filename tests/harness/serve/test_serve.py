@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 
 from onethrone.harness.serve.server import ResultsServer, serving
+from tests.journeys.command import onethrone
 from tests.support.paths import HISTORIES
 from tests.support.serving import LATER, get, put_run, results, server, until
 
@@ -200,11 +201,7 @@ def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(resul
         line = running.stderr.readline()
         port = re.search(r"http://127\.0\.0\.1:(\d+)/", line)
         assert port, line
-        second = subprocess.run(
-            [*ONETHRONE, "--results", str(results), "--port", port[1]],
-            capture_output=True, text=True, timeout=60, check=False,
-        )  # fmt: skip
-        assert second.returncode == 254
+        second = onethrone("serve", "--results", str(results), "--port", port[1]).expect(254)
         assert "something else listens at" in second.stderr
         assert "Traceback" not in second.stderr
         with socket.create_connection(("127.0.0.1", int(port[1])), timeout=20):  # a client that says nothing
@@ -220,10 +217,7 @@ def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(resul
 def test_a_file_in_place_of_the_results_folder_is_called_a_file(tmp_path: Path) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text("")
-    process = subprocess.run(
-        [*ONETHRONE, "--results", str(file)], capture_output=True, text=True, timeout=60, check=False
-    )
-    assert process.returncode == 254
+    process = onethrone("serve", "--results", str(file)).expect(254)
     assert f"--results {file}: it is a file, not a folder" in process.stderr
     assert "Give the folder" in process.stderr
     assert "no such" not in process.stderr
@@ -231,10 +225,7 @@ def test_a_file_in_place_of_the_results_folder_is_called_a_file(tmp_path: Path) 
 
 
 def test_a_folder_that_is_not_there_is_an_error(tmp_path: Path) -> None:
-    process = subprocess.run(
-        [*ONETHRONE, "--results", str(tmp_path / "no")], capture_output=True, text=True, timeout=60, check=False
-    )
-    assert process.returncode == 254
+    process = onethrone("serve", "--results", str(tmp_path / "no")).expect(254)
     assert "there is no such folder" in process.stderr
 
 

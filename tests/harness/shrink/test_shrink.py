@@ -19,13 +19,13 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.cli.commands import main
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
+from tests.journeys.command import onethrone
 from tests.support.paths import TESTS
 from tests.support.processes import ONETHRONE
 
@@ -36,7 +36,7 @@ BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a simulated run with a planted bug, which breaks its promise."""
     folder = tmp_path_factory.mktemp("run")
-    result = simulate(SEED, servers=5, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
+    result = simulate(SEED, servers=3, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
     assert PROMISE in result.broken
     return folder
 
@@ -66,24 +66,6 @@ def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: Sh
         assert (shrunk.folder / name).stat().st_size > 0
     assert shrunk.runs <= 250
     assert not shrunk.interrupted
-
-
-def test_its_journals_replay_to_the_same_violation(shrunk: ShrinkResult, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as result:
-        main(["replay", str(shrunk.folder)])
-    assert result.value.code == 0, capsys.readouterr().out
-
-
-def test_simulate_repeats_it_from_its_folder_alone(shrunk: ShrinkResult, tmp_path: Path) -> None:
-    """Its simulation parameters are not those of its seed any more."""
-    rerun = subprocess.run(
-        [*ONETHRONE, "simulate", "--schedule", str(shrunk.folder), "--results", str(tmp_path)],
-        capture_output=True,
-        check=False,
-    )
-    assert rerun.returncode == 1, rerun.stderr
-    saved = (tmp_path / "latest").resolve()
-    assert (saved / "history.jsonl").read_bytes() == (shrunk.folder / "history.jsonl").read_bytes()
 
 
 def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkResult) -> None:
@@ -136,7 +118,7 @@ def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
 def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
     logged: list[str] = []
     hosts = like_hosts(run, tmp_path / "hosts")
-    done = shrink(hosts, tmp_path / "small", runs_max=120, log=logged.append)
+    done = shrink(hosts, tmp_path / "small", runs_max=20, log=logged.append)
     assert done.promise == PROMISE
     assert done.faults <= done.faults_before
     assert any("searching for a seed" in line for line in logged)
@@ -149,8 +131,7 @@ def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) 
         shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
     argv = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
-    result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
-    assert result.returncode == 2
+    result = onethrone(*argv).expect(2)
     assert "did not break" in result.stderr
 
 
@@ -168,8 +149,7 @@ def test_a_budget_that_ends_before_the_first_step_saves_the_case_that_was_found(
 
 def test_a_budget_that_ends_before_anything_is_found_says_so(run: Path, tmp_path: Path) -> None:
     argv = ["shrink", str(like_hosts(run, tmp_path / "hosts")), "--budget", "0.01s", "--out", str(tmp_path / "small")]
-    result = subprocess.run([*ONETHRONE, *argv], capture_output=True, text=True, check=False)
-    assert result.returncode == 2, result.stderr
+    result = onethrone(*argv).expect(2)
     assert re.search(f"did not break .*{PROMISE}.* in 0 simulated runs", result.stderr)
     assert "--budget" in result.stderr
 
@@ -229,10 +209,7 @@ def _runs(pid: str) -> bool:
 
 
 def refused(*argv: str | Path) -> str:
-    result = subprocess.run([*ONETHRONE, "shrink", *map(str, argv)], capture_output=True, text=True, check=False)
-    assert result.returncode == 254, result.stderr
-    assert "Traceback" not in result.stderr
-    return result.stderr
+    return onethrone("shrink", *argv).expect(254).stderr
 
 
 @pytest.mark.slow

@@ -61,9 +61,8 @@ def test_a_fault_that_is_not_answered_is_held_until_the_bound_has_passed(bug: st
     assert promise in run.broken
 
 
-@pytest.mark.parametrize("bug", ["", "leader-silence-ignored"])
 @pytest.mark.parametrize("schedule", [SCHEDULE, None], ids=["written", "drawn"])
-@pytest.mark.parametrize("seed", [9, 11])
+@pytest.mark.parametrize(("seed", "bug"), [(9, ""), (11, "leader-silence-ignored")])
 def test_conditions_and_recorded_times_both_repeat_a_run(seed: int, schedule: Schedule | None, bug: str) -> None:
     run = simulate(seed, servers=3, schedule=schedule, bug=bug)
     by_conditions = simulate(seed, servers=3, schedule=run.schedule, bug=bug)

@@ -21,6 +21,7 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
+from tests.journeys.command import onethrone
 from tests.support.processes import ONETHRONE
 
 SHORT = SimulatorSettings(duration_s=40.0)
@@ -92,19 +93,17 @@ def test_the_folders_verdict_is_what_checking_its_history_gives(saved: tuple[Sim
     assert output == check(folder / "history.jsonl").to_dict() == run.verdict.to_dict()
 
 
-@pytest.mark.parametrize(("argv", "code"), [(["check"], 1), (["report"], 0), (["replay"], 0)])
-def test_check_report_and_replay_work_on_the_folder_and_agree(
+@pytest.mark.parametrize(("argv", "code"), [(["check"], 1), (["replay"], 0)])
+def test_check_and_replay_work_on_the_folder_and_agree(
     saved: tuple[SimulatedRun, Path], argv: list[str], code: int
 ) -> None:
     run, folder = saved
     assert run.valid is False
-    output = subprocess.run([*ONETHRONE, *argv, str(folder)], capture_output=True, text=True, timeout=120, check=False)
-    assert output.returncode == code, output.stderr
+    output = onethrone(*argv, folder).expect(code)
     if argv == ["replay"]:
         assert "The same: " in output.stdout
         assert "another version" not in output.stdout
-    if argv != ["report"]:
-        assert run.verdict.summary.splitlines()[0] in output.stdout
+    assert run.verdict.summary.splitlines()[0] in output.stdout
 
 
 def test_the_folder_says_what_the_run_is_a_function_of(saved: tuple[SimulatedRun, Path]) -> None:

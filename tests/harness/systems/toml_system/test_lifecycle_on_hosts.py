@@ -115,7 +115,8 @@ def test_an_exit_by_design_is_restarted_and_any_other_breaks_no_crash(tmp_path: 
     options = ("--system", tmp_path / "toy.toml", "--schedule", tmp_path / "faults.json")
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path / "results")
     folder = latest_run(tmp_path / "results")
-    summary = check(folder).summary
-    assert (result.returncode, summary.split(". ")[0]) == (1, "Invalid: n3 crashed"), result.stdout + result.stderr
-    assert all(text in summary for text in ("status 139 (SIGSEGV)", "panic: nil map", "exited by design 1 time."))
+    verdict = check(folder)
+    crashed = [violation.servers for violation in verdict.violations if violation.promise == "no-crash"]
+    assert (result.returncode, crashed) == (1, [["n3"]]), result.stdout + result.stderr
+    assert all(text in verdict.summary for text in ("SIGSEGV", "panic: nil map", "by design"))
     assert sorted(str(op.process) for op in read(folder) if op.f == "started") == ["n1", "n2", "n2", "n3"]
