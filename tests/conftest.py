@@ -9,11 +9,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 if TYPE_CHECKING:
     from tests.support.ensembles import Servers
 
 pytest.register_assert_rewrite("tests.support")
+
+# Only benchmarks judge time, so no example has a deadline.  Each run draws the same examples, so that a commit passes
+# always or never.  `--hypothesis-profile random` draws others.
+settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("onethrone", settings.get_profile("random"), derandomize=True)
+settings.load_profile("onethrone")
 
 
 def pytest_configure() -> None:

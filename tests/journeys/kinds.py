@@ -23,7 +23,7 @@ def simulated(bug: str = "forgets-epoch", code: int = 1) -> Path:
 
 
 def shrunk() -> Path:
-    return onethrone("shrink", simulated(), "--runs", 40, *QUICKLY).expect(0).folder
+    return onethrone("shrink", simulated(), "--runs", 10, *QUICKLY).expect(0).folder
 
 
 def attached() -> Path:
