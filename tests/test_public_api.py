@@ -113,6 +113,7 @@ def test_the_example_of_errors_is_true() -> None:
     assert doctest.testmod(errors) == (0, 2)
 
 
+@pytest.mark.slow
 def test_the_example_of_systems_parses_a_log_through_python_m_onethrone(tmp_path: Path) -> None:
     example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
     (tmp_path / "thing.py").write_text(example)

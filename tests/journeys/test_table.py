@@ -229,6 +229,12 @@ def cells(*contents: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
     return [key for key, cell in CELLS.items() if cell in contents and key[1] not in but]
 
 
+def by_tier(keys: list[tuple[str, str]]) -> list[object]:
+    """Commands that simulate or look for releases take a second each.  The first tier tries them on one kind of run."""
+    slow = [key for key in keys if key[1] in ("simulate", "shrink", "bisect") and key[0] != "own server on hosts"]
+    return [pytest.param(*key, marks=pytest.mark.slow) if key in slow else key for key in keys]
+
+
 def command(column: str, run: Run) -> CommandResult:
     patterns = "onethrone" if (run.folder / "n1/events.jsonl").exists() else str(USURPER)
     values = {"RUN": str(run.path), "PATTERNS": patterns, "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
@@ -240,7 +246,7 @@ def command(column: str, run: Run) -> CommandResult:
     return onethrone(*arguments)
 
 
-@pytest.mark.parametrize(("kind", "column"), cells("works", but=("serve", "api")))
+@pytest.mark.parametrize(("kind", "column"), by_tier(cells("works", but=("serve", "api"))))
 def test_it_works(kind: str, column: str, make: Callable[[str], Run]) -> None:
     COLUMNS[column].works(command(column, make(kind)), make(kind))
 
@@ -278,7 +284,7 @@ def test_it_is_refused(kind: str, column: str, make: Callable[[str], Run]) -> No
     assert list(Path().iterdir()) == []
 
 
-@pytest.mark.parametrize(("kind", "column"), [key for key in cells("hosts") if key not in IN_CI])
+@pytest.mark.parametrize(("kind", "column"), by_tier([key for key in cells("hosts") if key not in IN_CI]))
 def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], monkeypatch: pytest.MonkeyPatch) -> None:
     def stop(*_: Any, **__: Any) -> NoReturn:
         raise SystemExit(ASKED_FOR_HOSTS)

@@ -186,6 +186,7 @@ def full_after(count: int) -> None:
     resource.setrlimit(resource.RLIMIT_FSIZE, (count, count))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unwritable", ["log", "events", "journal", "log and events"])
 def test_a_server_that_cannot_write_ends_with_10_at_once_whatever_it_cannot_write(one: One, unwritable: str) -> None:
     """Fail-stop: a file is full already, and only this one.  The log, if it can be written, says why it ended."""

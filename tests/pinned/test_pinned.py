@@ -225,6 +225,9 @@ SECTIONS: dict[str, Callable[[], Digests]] = {
     section.__name__: section for section in (histories, verdicts, odd_verdicts, folders, reports)
 }
 
+SLOW = ("histories", "verdicts", "odd_verdicts")
+"""The first two come from the same simulated runs, so they belong in one tier."""
+
 # ---- the tests -------------------------------------------------------------------------------------------------------
 
 
@@ -250,7 +253,7 @@ def differences(want: Digests, found: Digests) -> list[str]:
 
 @pytest.mark.parametrize(
     "section",
-    [pytest.param(name, marks=[pytest.mark.slow] * (name in ("odd_verdicts", "histories"))) for name in SECTIONS],
+    [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in SECTIONS],
 )
 def test_what_the_program_computes_is_what_was_pinned(section: str) -> None:
     found = SECTIONS[section]()

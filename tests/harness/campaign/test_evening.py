@@ -64,6 +64,7 @@ def test_a_dry_run_names_the_kinds_that_many_hosts_cannot_do(
     assert "and many cannot: disk-full\n" in out, err
 
 
+@pytest.mark.slow
 def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -83,6 +84,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["it is an arm64", ""])
 def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_kind(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch, why: str
@@ -128,6 +130,7 @@ def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, c
     assert reason in err
 
 
+@pytest.mark.slow
 def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     plan = from_document({"targets": [{"system": "etcd"}]})
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
@@ -144,6 +147,7 @@ def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> Non
     assert forecast["targets"][0]["runs"] == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [

@@ -134,6 +134,7 @@ def session(folder: Path, plan: CampaignPlan) -> FollowUp:
     return host_shrink.last_result(next(iter(totals.groups.values())))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("share", "status"), [(0.5, "out-of-time"), (0.0, "off")])
 def test_a_failure_for_which_no_time_is_left_says_so_and_waits_for_a_resume(
     tmp_path: Path, share: float, status: str

@@ -67,6 +67,7 @@ far = {{ upload = "{folder}/far-{{version}}" }}
     return folder
 
 
+@pytest.mark.slow
 def test_a_worker_loads_the_plan_with_its_files_uploads_and_checks_from_the_kit_alone(project: Path) -> None:
     kit = kit_of(project / "results", plans.load(project / "campaign.toml"))
     assert "secret" not in kit.plan

@@ -142,6 +142,7 @@ def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
             assert error.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -144,6 +144,7 @@ def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -
 # ---- packed histories ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", [b"\0" * 1000, b"\n" * 1000, b'{"index":0}\n' * 100], ids=["nul", "empty", "same"])
 def test_a_small_file_that_unpacks_to_gigabytes_is_refused(called: Command, tmp_path: Path, line: bytes) -> None:
     path = tmp_path / "history.jsonl.gz"

@@ -49,6 +49,7 @@ def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, mod
     assert result.stdout == ""
 
 
+@pytest.mark.slow
 def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_tell_nothing(tmp_path: Path) -> None:
     hold = """if True:
         import onethrone.harness.simulator.sweep as sweep

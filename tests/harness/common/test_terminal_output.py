@@ -83,6 +83,7 @@ def test_text_that_the_streams_encoding_lacks_is_escaped_too(tmp_path: Path) -> 
     assert f"{tmp_path}/\\xe4\\u202e" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argv", [("--help",), ("check", "{history}"), ("report", "{history}", "--to", "edn")])
 def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, argv: tuple[str, ...]) -> None:
     good().write(tmp_path / "history.jsonl")
@@ -95,6 +96,7 @@ def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, argv: 
     assert done.stderr == "onethrone: standard output: no space left on device\n"
 
 
+@pytest.mark.slow
 def test_a_reader_that_went_away_is_not_complained_of(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
     for argv in (["check", str(tmp_path)], ["report", str(tmp_path), "--to", "edn"], ["--help"]):
@@ -105,6 +107,7 @@ def test_a_reader_that_went_away_is_not_complained_of(tmp_path: Path) -> None:
         assert (done.returncode, done.stderr) == (255, "")
 
 
+@pytest.mark.slow
 def test_a_pipe_that_breaks_inside_the_program_is_no_reader_that_went_away(tmp_path: Path) -> None:
     begin = """if True:
         import multiprocessing.resource_tracker as tracker

@@ -122,6 +122,7 @@ def onethrone(*words: str | Path) -> object:
     return ended.value.code
 
 
+@pytest.mark.slow
 def test_the_first_good_release_is_named_also_after_a_kill(
     failed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -146,6 +147,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("starved_runs", "state", "runs"), [(2, "good", 5), (100, "unknown", 6)])
 def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_it(
     failed: Path, monkeypatch: pytest.MonkeyPatch, starved_runs: int, state: str, runs: int

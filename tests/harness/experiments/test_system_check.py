@@ -308,6 +308,7 @@ def test_a_first_failover_that_fails_points_to_learners(fault: str, outcome: Any
     assert (finding.code, "learner" in finding.remedy) == (code, code == "no-failover")
 
 
+@pytest.mark.slow
 @pytest.mark.lab
 def test_a_server_that_exits_ends_the_check_and_shows_its_last_lines() -> None:
     text = 'start = "test {sid} = 2 || exec sleep 600; echo unknown flag --peers; exit 2"\npatterns.leads = "I lead"\n'

@@ -160,6 +160,7 @@ def measure(folder: Path, plan: FailoverPlan, interrupted_at: int = 0) -> Failov
         return Measurement(series, plan, QUIET).run()
 
 
+@pytest.mark.slow
 def test_the_tolerance_of_our_server_moves_with_its_tick(tmp_path: Path) -> None:
     """A follower gives up after `sync_limit` ticks, which is two, and was last pinged up to half a tick before."""
     result = measure(tmp_path, planned("onethrone/tick_ms=200,onethrone/tick_ms=600", "pause,isolate", 4))

@@ -178,6 +178,7 @@ def _product(term: str) -> int:
     return product
 
 
+@pytest.mark.slow
 def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_path: Path) -> None:
     view = view_of(an_hour(10_000), tmp_path)
     assert len(view["changes"].rows) == ROWS_MAX < view["changes"].total

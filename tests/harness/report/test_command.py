@@ -87,6 +87,7 @@ def test_the_blocks_that_are_put_in_as_they_are_hold_no_closing_tag(name: str) -
     assert "</" not in (resources.files("onethrone.harness.report") / "static" / name).read_text()
 
 
+@pytest.mark.slow
 def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path: Path) -> None:
     """Whoever is sent the file must not blame the real server for a planted bug."""
     folder = tmp_path / "20261201T180000Z"

@@ -78,6 +78,7 @@ def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
     assert view_of(story, tmp_path)["data"]["connectivity"]["majority"][-1][1] == [0, 1]
 
 
+@pytest.mark.slow
 def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> None:
     groups = {f"s{number}": ["n1"] for number in range(GROUPS_MAX + 1)}
     story = Story(1)

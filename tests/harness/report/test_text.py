@@ -106,6 +106,7 @@ FIELDS = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(
     st.lists(

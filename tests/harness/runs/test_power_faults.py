@@ -89,6 +89,7 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
         assert of_running in RUNNING
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "silent"])
 def test_what_a_controller_leaves_frozen_goes_on_when_it_is_killed_or_silent(hosts: Hosts, how: signal.Signals) -> None:
     assert hosts.power_command is not None

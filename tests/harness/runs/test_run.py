@@ -191,6 +191,7 @@ def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_
     assert not (tmp_path / "results" / "current").is_symlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["it has a folder", "it connects"])
 def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp_path: Path, moment: str) -> None:
     """Its hosts never answer, so that no history begins however late the signal comes."""

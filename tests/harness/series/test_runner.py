@@ -68,6 +68,7 @@ def test_an_error_leaves_no_run_behind_and_none_unrecorded(tmp_path: Path, monke
     assert not (tmp_path / RUNNING).exists()
 
 
+@pytest.mark.slow
 def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_prints(tmp_path: Path) -> None:
     (tmp_path / "noisy.py").write_text("import os\nos.system('echo noise')\ndef quiet(ops): return ()\n")
     plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), promises=(f"{tmp_path}/noisy.py:quiet",))

@@ -71,6 +71,7 @@ def test_a_case_is_the_same_after_it_was_written_and_read() -> None:
         assert case.to_json() == file.read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -75,6 +75,7 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
     assert 1 < len(lines) <= 5
 
 
+@pytest.mark.slow
 def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:
     """It stands by itself: another folder, nothing beside it."""
     file = shutil.copy(shrunk.test, tmp_path)
@@ -115,6 +116,7 @@ def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
     assert (outcome[0] / "history.jsonl").read_bytes() == (outcome[1] / "history.jsonl").read_bytes()
 
 
+@pytest.mark.slow
 def test_of_a_run_on_hosts_a_seed_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
     logged: list[str] = []
     hosts = like_hosts(run, tmp_path / "hosts")
@@ -135,6 +137,7 @@ def test_where_no_seed_breaks_it_the_command_says_so(run: Path, tmp_path: Path) 
     assert "did not break" in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs_max", [1, 2])
 def test_a_budget_that_ends_before_the_first_step_saves_the_case_that_was_found(
     runs_max: int, run: Path, tmp_path: Path
@@ -182,6 +185,7 @@ def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path,
     assert Path(printed["test"]).exists()
 
 
+@pytest.mark.slow
 def test_a_killed_shrink_leaves_no_worker_behind(run: Path, tmp_path: Path) -> None:
     shrinking = subprocess.Popen(
         [*ONETHRONE, "shrink", str(run), "--out", str(tmp_path / "small"), "--jobs", "2"],

@@ -196,6 +196,7 @@ def _until(condition: object) -> None:
 # ---- what does not work ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("unmeasured_children")
 def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_what_it_counted(tmp_path: Path) -> None:
     def without_room(*argv: str) -> subprocess.CompletedProcess[str]:
@@ -387,6 +388,7 @@ def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys:
     assert "tested onethrone with the planted bug forgets-epoch" in str(source_plan(None, tmp_path, "lab:3")[1][0])
 
 
+@pytest.mark.slow
 def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def messages_of(plan: Plan, *argv: str) -> str:
         (tmp_path / "plan.toml").write_text(plan.to_toml())

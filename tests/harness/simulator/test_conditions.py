@@ -92,6 +92,7 @@ def test_background_noise_lasts_as_long_as_the_storm_with_its_waits() -> None:
     assert [op.time for op in noisy.ops if op.f == "state"] == [op.time for op in again.ops if op.f == "state"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", ["forgets-epoch", "never-steps-down"])
 def test_the_smallest_case_has_fixed_times(bug: str, tmp_path: Path) -> None:
     RECIPE._replace(bug=bug).run(save_to=tmp_path)

@@ -71,6 +71,7 @@ def test_a_second_run_in_one_process_gives_the_same_and_another_seed_does_not() 
     assert first != other
 
 
+@pytest.mark.slow
 def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
     saved = simulate(3, settings=SHORT, save_to=tmp_path)
     assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history()
@@ -231,6 +232,7 @@ def test_observers_follow_and_never_vote_and_a_seed_may_ask_for_them() -> None:
 GROUPS = SimulatorSettings(groups=((1, 2, 3), (4, 5, 6), (7, 8, 9)), weights={9: 0}, duration_s=40.0)
 
 
+@pytest.mark.slow
 def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_them(tmp_path: Path) -> None:
     run = simulate(2, servers=9, settings=GROUPS, save_to=tmp_path)
     assert run.valid is True

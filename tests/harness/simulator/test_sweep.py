@@ -208,6 +208,7 @@ def test_of_many_failing_seeds_the_lowest_that_broke_a_promise_are_named() -> No
     assert tally.counts == {False: 220, "unknown": 220}
 
 
+@pytest.mark.slow
 def test_a_harness_that_does_not_find_the_canary_is_blind(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sweep, "CANARY", "")  # the correct server in its place
     tally = Sweep(SPEC, range(2), jobs=1).run()

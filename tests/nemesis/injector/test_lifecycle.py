@@ -64,6 +64,7 @@ def test_when_the_controller_is_silent_the_host_heals_itself_and_later_the_injec
         assert_host_is_clean(hosts)
 
 
+@pytest.mark.slow
 def test_when_the_controller_comes_back_too_late_it_learns_what_was_healed() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
     with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
@@ -96,6 +97,7 @@ def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_t
 HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
 
 
+@pytest.mark.slow
 def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
@@ -109,6 +111,7 @@ def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends
         assert json.loads(hosts.sh("n1", HEAL)) is None, "there is nothing left to heal"
 
 
+@pytest.mark.slow
 def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
@@ -185,6 +188,7 @@ def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
         assert_host_is_clean(hosts)
 
 
+@pytest.mark.slow
 def test_healing_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_the_rest() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
     with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
@@ -308,6 +312,7 @@ def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
 # ---- growth ----
 
 
+@pytest.mark.slow
 def test_a_hundred_faults_add_no_thread_no_descriptor_and_no_process(one: Ensemble) -> None:
     one.start("n1", IDLE, clock="monotonic")
     daemon = one.sh("n1", f"cat {DIRECTORY}/pid")

@@ -372,6 +372,7 @@ def test_the_control_path_is_never_cut(three: Ensemble) -> None:
     listening.close()
 
 
+@pytest.mark.slow
 def test_an_ipv6_controller_finds_an_isolated_host_again_when_its_neighbours_are_forgotten() -> None:
     """They forget each other within a minute or two, and ask by packets that are no TCP."""
     with ensemble(2) as hosts:

@@ -43,7 +43,8 @@ def run(trial: Trial, *lines: str) -> None:
     trial.run("-c", SCRIPT.format("\n".join(lines)))
 
 
-@pytest.mark.parametrize("way", [pytest.param(way, marks=[pytest.mark.slow] * (way == "sync")) for way in WAYS])
+@pytest.mark.slow
+@pytest.mark.parametrize("way", WAYS)
 def test_a_cut_leaves_what_was_synced_and_no_more(trial: Trial, way: str) -> None:
     trial.run(syncing_program.__file__, way)
     evidence = trial.cut()
@@ -178,6 +179,7 @@ def test_random_writes_are_lost_exactly_or_else_the_evidence_says_so(
     assert bool(inexact) == bool(limits)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "why"),
     [

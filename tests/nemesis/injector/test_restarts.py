@@ -54,6 +54,7 @@ def signal_until(trial: Trial, line: str, times: int) -> None:
     wait_for(has_printed, f"it prints {line}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("build", "command"), LANGUAGES)
 def test_no_signal_fails_a_call_before_during_or_after_a_fault(trial: Trial, build: str, command: str) -> None:
     subprocess.run(build.split(), cwd=trial.data.parent, check=True, timeout=120)

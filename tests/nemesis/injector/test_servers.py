@@ -544,6 +544,7 @@ def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_ske
     assert "not started with a clock" in one.refused("n1", "clock", fault="f1", change="freeze")
 
 
+@pytest.mark.slow
 def test_clock_faults_that_begin_and_end_at_the_same_time_are_all_verified(clocked: Ensemble) -> None:
     """A fault that skews the clock between two readings of another makes them show a rate that nobody asked for."""
     freeze: dict[str, Any] = {"do": "clock", "change": "freeze"}
@@ -559,6 +560,7 @@ def test_clock_faults_that_begin_and_end_at_the_same_time_are_all_verified(clock
                 assert all(answer.result(2 * DEADLINE_S) for answer in definition)
 
 
+@pytest.mark.slow
 def test_a_server_that_is_started_while_its_pause_ends_is_up_and_running(clocked: Ensemble) -> None:
     """The start waits for it to stand still, and the pause's end wakes it."""
     with ThreadPoolExecutor() as pool:

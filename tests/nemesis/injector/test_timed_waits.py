@@ -67,6 +67,7 @@ def all_ways(one: Ensemble) -> set[str]:
     return names()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "command"),
     [

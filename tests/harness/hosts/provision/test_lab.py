@@ -202,6 +202,7 @@ def onethrone(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_a_persistent_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_path: Path) -> None:
     at = str(tmp_path / "lab")
     up = onethrone("hosts", "up", "--hosts", "lab:2", "--dir", at, "--json")
@@ -306,6 +307,7 @@ def isolated(command: list[str]) -> list[str]:
     return ["unshare", *user, "--pid", "--fork", "--kill-child", "--mount", "--mount-proc", "--net", *command]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way",
     [

@@ -219,6 +219,7 @@ def test_hosts_check_looks_at_hosts_of_an_unknown_kind(toy: Path) -> None:
     assert [(report["host"], report["usable"]) for report in reports] == [("t1", True), ("t2", True)]
 
 
+@pytest.mark.slow
 def test_a_run_connects_to_hosts_of_an_unknown_kind_at_the_addresses_that_it_gives(toy: Path) -> None:
     plan = Plan(hosts=on_hosts(HostsPlan(), registry.parse("toy:3")))
     with open_cluster(plan, Progress(quiet=True)) as hosts:

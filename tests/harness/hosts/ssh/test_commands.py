@@ -80,6 +80,7 @@ def test_refused_channels_are_waited_for_and_then_named(tmp_path: Path, ssh: Ssh
         assert remote.run("echo in the end", deadline_s=60).text == "in the end"
 
 
+@pytest.mark.slow
 def test_a_flood_on_both_streams_arrives_whole(remote: Remote) -> None:
     size = 6_000_000
     flood = f"head -c {size} /dev/zero; head -c {size} /dev/zero >&2; " * 2
@@ -95,6 +96,7 @@ def test_a_long_running_command_may_flood_stderr_between_its_lines(remote: Remot
     assert process.stderr.endswith("oops")
 
 
+@pytest.mark.slow
 def test_input_arrives_whole_and_ends(remote: Remote) -> None:
     data = os.urandom(5_000_000)
     assert remote.run("sha256sum", input=data).text.split()[0] == hashlib.sha256(data).hexdigest()

@@ -123,6 +123,7 @@ def test_a_cluster_has_to_be_started_first() -> None:
     assert not cluster.running
 
 
+@pytest.mark.slow
 def test_the_controller_refuses_a_schedule_and_imports_nothing_from_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
