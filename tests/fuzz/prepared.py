@@ -188,6 +188,7 @@ def _stopping() -> Iterator[None]:
     import onethrone.harness.shrink.run
     import onethrone.node.agent.agent
     import onethrone.node.agent.links
+    from onethrone.harness.simulator.recipe import RunRecipe
 
     def unlocked(controller: Any) -> NoReturn:
         controller.state.close()
@@ -199,7 +200,7 @@ def _stopping() -> Iterator[None]:
         return started() if spec.provisioned else hosts_for(spec, *log)
 
     command: Any = onethrone.harness.cli.simulate
-    real = command.RunRecipe.run
+    real = RunRecipe.run
     calls = 0
 
     def now_and_then(recipe: Any, **how: Any) -> Any:
@@ -249,8 +250,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
             (onethrone.harness.hosts.provision.registry, "up", started),
-            (command.RunRecipe, "run", now_and_then),
-            (command._RunSaver, "explain", lambda saver, recipe, run, folder: None),
+            (RunRecipe, "run", now_and_then),
             (onethrone.harness.cli.simulate, "find_bug", started),
             (onethrone.harness.cli.simulate, "find_all_bugs", started),
             (command.Sweep, "run", started),
