@@ -18,7 +18,7 @@ With a lease, the states are:
     takeover     waits while nobody acts
     store        is a server of the store
 
-A campaign counts the pairs that its runs met (`harness.campaign.coverage`), and gives each new run the rarest to
+A campaign counts the pairs that its runs met (`harness.campaign.jobs.coverage`), and gives each new run the rarest to
 prefer.  The rules of aiming:
 
 1.  A leader and a follower are always there.  The other states need an election, so a fault of the leader comes first.

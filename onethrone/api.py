@@ -39,7 +39,7 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import WEEK_S, Options, Repeat, RunOptions, ScheduleData, Seed, StrPath
 from onethrone.harness.report.changes.record import LeaderChange
-from onethrone.harness.report.leader_changes import leader_changes
+from onethrone.harness.report.elections.leader_changes import leader_changes
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
@@ -201,7 +201,7 @@ class Run:
         Raises:
             UsageError: A file cannot be written, or the history is gone.
         """
-        from onethrone.harness.report.ci_files import CiFiles
+        from onethrone.harness.report.outputs.ci_files import CiFiles
 
         ci = CiFiles(None if junit is None else Path(junit), None if summary is None else Path(summary))
         with as_library():

@@ -49,7 +49,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
     run_length_s,
 )
-from onethrone.harness.systems.log_formats import (
+from onethrone.harness.systems.logs.log_formats import (
     LogFormat,
     MessageReader,
     Record,
@@ -58,10 +58,10 @@ from onethrone.harness.systems.log_formats import (
     Symptom,
     Timestamp,
 )
-from onethrone.harness.systems.log_parsing import ErrorLimiter, unix_ns, without_numbers
+from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
+from onethrone.harness.systems.packages.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.systems.reports import (
     CandidateReport,
     GrantedEpoch,

@@ -18,9 +18,10 @@ The rules:
     stopped. The session waits for room until its time is up, unless it had none to begin with.
 4.  Every target gets its first run before anything is repeated. After that, no run starts that would not finish in
     time. Repeats and the simulator's follow-ups have `OVERTIME_S` more.
-5.  A run that was lost (`harness.campaign.host_run`) is repeated, with the same seed. The repeat counts instead.
+5.  A run that was lost (`harness.campaign.jobs.host_run`) is repeated, with the same seed. The repeat counts instead.
 6.  A run that the campaign aborted counts for nothing, and is the first that the next session runs.
-7.  Some fast runs with an unconfirmed violation are repeated at the user's settings (`harness.campaign.fast_findings`).
+7.  Some fast runs with an unconfirmed violation are repeated at the user's settings
+    (`harness.campaign.jobs.fast_findings`).
 8.  Time in which the controller stood still counts toward no deadline, nor toward the length of the session.
 """
 
@@ -41,24 +42,34 @@ from types import FrameType
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import follow_up, forecast, host_shrink, terminal
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign import host_shrink
+from onethrone.harness.campaign.analysis.totals import TIME_UP, PendingJob, Totals, quantity
+from onethrone.harness.campaign.jobs import follow_up
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.host_run import run_folder
+from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, JUDGE_OUT, Launcher, backoff_s
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, JobSpec
-from onethrone.harness.campaign.launcher import BACKOFF_S, JUDGE_OUT, Launcher, backoff_s
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, hosts_of, local_ensembles, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.outputs import terminal
+from onethrone.harness.campaign.outputs.webhook import Notifier
+from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning.plan import (
+    CampaignPlan,
+    hosts_of,
+    local_ensembles,
+    run_lengths_s,
+    run_plan,
+    spec_of,
+)
+from onethrone.harness.campaign.planning.rotation import targets_on
 from onethrone.harness.campaign.remote.machines import JobLost, Machine, Machines, RemoteJob
-from onethrone.harness.campaign.rotation import targets_on
 from onethrone.harness.campaign.state import MB, CampaignState
-from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
-from onethrone.harness.campaign.webhook import Notifier
 from onethrone.harness.common import durations, exit_codes, progress, signals
 from onethrone.harness.common.standstill import RunningClock
 from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
-from onethrone.harness.runs.run_schedule import OVERHEAD_S
+from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.pool import Pool
 from onethrone.harness.series.runner import with_schedule

@@ -24,12 +24,12 @@ from msgspec.structs import replace
 from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Severity
-from onethrone.harness.campaign.by_system import badness
-from onethrone.harness.campaign.follow_up import shrunk_folder
+from onethrone.harness.campaign.analysis.by_system import badness
+from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, Status, Totals
+from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
+from onethrone.harness.campaign.jobs.outcome import size_of
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outcome import size_of
-from onethrone.harness.campaign.plan import CampaignPlan
-from onethrone.harness.campaign.totals import FailureGroup, FollowUp, Status, Totals
+from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.nemesis.faults import kind_noun

@@ -93,7 +93,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     repeats: str = ""
     """The id of the run that this one repeats, because it was lost."""
     prefer: tuple[str, ...] = ()
-    """The pairs at which a run on hosts aims (`harness.campaign.preference`)."""
+    """The pairs at which a run on hosts aims (`harness.campaign.planning.preference`)."""
     attempt: int = 1
     """2 for a repeat, 3 for the repeat of that."""
     replaces: str = ""

@@ -22,9 +22,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import Retention
-from onethrone.harness.campaign.totals import PASSING, Shelf, Totals
+from onethrone.harness.campaign.analysis.totals import PASSING, Shelf, Totals
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.planning.plan import Retention
 
 SLOWEST = 3
 """Number of a system's slowest elections that the morning page shows."""

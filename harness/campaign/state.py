@@ -17,19 +17,20 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import follow_up, host_shrink, journal, retention
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan
-from onethrone.harness.campaign.rotation import Combination, combinations, nth_combination, targets_on
-from onethrone.harness.campaign.totals import (
+from onethrone.harness.campaign import host_shrink, journal, retention
+from onethrone.harness.campaign.analysis.totals import (
     FailureGroup,
     FollowUp,
     PendingJob,
     Totals,
     read_totals,
 )
+from onethrone.harness.campaign.jobs import follow_up
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.planning.plan import CampaignPlan
+from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry

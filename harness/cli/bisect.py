@@ -163,7 +163,7 @@ def _new_bisection(
     from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
     from onethrone.harness.plan import custom
     from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
-    from onethrone.harness.runs.run_schedule import load_schedule
+    from onethrone.harness.runs.scheduling.run_schedule import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)

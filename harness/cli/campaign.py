@@ -19,14 +19,16 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import fast_targets, forecast, journal, terminal
-from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.plan import PLAN
-from onethrone.harness.campaign.plan_template import TEMPLATE, short_plan
+from onethrone.harness.campaign.outputs import terminal
+from onethrone.harness.campaign.outputs.webhook import url_of
+from onethrone.harness.campaign.planning import fast_targets, forecast
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.plan import PLAN
+from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.remote import mirror
-from onethrone.harness.campaign.totals import read_totals
-from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli.options import (
     JSON,
     QUIET,
@@ -249,7 +251,7 @@ def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
     """The plan without the kinds of fault that its hosts cannot do.  Raises UsageError if it cannot run there."""
-    from onethrone.harness.campaign import host_check
+    from onethrone.harness.campaign.planning import host_check
 
     if lacking := host_check.check(plan, log):
         for why in lacking.values():
@@ -390,7 +392,7 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
     Args:
         summary: More fields for `--json`.
     """
-    from onethrone.harness.campaign.results import read  # only now: the controller stays small
+    from onethrone.harness.campaign.analysis.results import read  # only now: the controller stays small
 
     results, report = read(folder), str(folder / "report.html")
     text = results.verdict.sentence
@@ -406,7 +408,7 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
 
 def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
     """Warn of unusable hosts, even with --quiet.  Refusing would leave aborted runs unjudged and workers idle."""
-    from onethrone.harness.campaign import host_check
+    from onethrone.harness.campaign.planning import host_check
 
     try:
         host_check.check(plan, log)

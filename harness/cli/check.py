@@ -33,7 +33,7 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
 
 if TYPE_CHECKING:
-    from onethrone.harness.report.ci_files import CiFiles
+    from onethrone.harness.report.outputs.ci_files import CiFiles
     from onethrone.harness.report.story import Story
 
 VIOLATIONS_SHOWN = 10
@@ -53,7 +53,8 @@ def command(path: Path, promises: tuple[str, ...], trusted: bool, as_json: bool,
     Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
     """
     if is_campaign(path):
-        from onethrone.harness.campaign import junit, markdown, results
+        from onethrone.harness.campaign.analysis import results
+        from onethrone.harness.campaign.outputs import junit, markdown
         from onethrone.harness.cli.campaign import print_results
 
         if promises:
@@ -102,8 +103,8 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
     run = run_op.run_of(path)
     if run is None or run.imported is None:
         return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
-    from onethrone.harness.report import incident_text  # slow to import, and rarely needed
     from onethrone.harness.report.changes import incident
+    from onethrone.harness.report.incident import incident_text  # slow to import, and rarely needed
 
     if as_json:
         return verdict_file.text(verdict, incident=msgspec.to_builtins(incident.of_history(path)))

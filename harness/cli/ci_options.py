@@ -13,7 +13,7 @@ import click
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
 
 if TYPE_CHECKING:
-    from onethrone.harness.report.ci_files import CiFiles
+    from onethrone.harness.report.outputs.ci_files import CiFiles
 
 _JUNIT = click.option(
     "--junit",
@@ -51,7 +51,7 @@ def given(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _begin(junit: Path | None, summary: Path | None, name: str) -> CiFiles:
-    from onethrone.harness.report.ci_files import CiFiles  # slow to import
+    from onethrone.harness.report.outputs.ci_files import CiFiles  # slow to import
 
     if Path() in (junit, summary):  # an unset variable of a shell
         raise UsageError("it names no file", where="--junit" if junit == Path() else "--summary")

@@ -37,8 +37,8 @@ def compare(before: Path, after: Path, out: Path | None, as_json: bool) -> int:
     Writes a page, and prints its path. Exits with 1 if elections got slower or there is a significant new failure,
     2 if the later campaign covered too little to tell, and 0 if nothing got worse.
     """
-    from onethrone.harness.campaign import compare as comparing
-    from onethrone.harness.campaign import compare_report
+    from onethrone.harness.campaign.outputs import compare as comparing
+    from onethrone.harness.campaign.outputs import compare_report
 
     for folder in (before, after):
         if not (folder / journal.FILE).is_file():

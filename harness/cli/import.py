@@ -50,8 +50,8 @@ def command(
     Exits with 1 if two leaders shared an epoch, and otherwise with 2: logs cannot prove that all was well.
     """
     from onethrone.harness.importer.run import ImportOptions, import_logs
-    from onethrone.harness.report import incident_text
     from onethrone.harness.report.changes import incident_file
+    from onethrone.harness.report.incident import incident_text
     from onethrone.harness.results import verdict_file
 
     folder, verdict = import_logs(logs, ImportOptions(system, zone, year, since, until, name, results))

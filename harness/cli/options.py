@@ -61,10 +61,10 @@ class NamedPath(click.Path):
 class RunPath(NamedPath):
     """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
 
-    A campaign's failure stands for one of its runs (`harness.campaign.failure_names`), and so does a campaign's
-    folder, unless the command takes those (`or_campaign`).  The folder of a search on hosts stands for a failing run,
-    unless the command needs only its schedule (`or_search`).  Imported logs are refused if the command repeats a run's
-    faults (`needs_faults`).
+    A campaign's failure stands for one of its runs (`harness.campaign.analysis.failure_names`), and so does a
+    campaign's folder, unless the command takes those (`or_campaign`).  The folder of a search on hosts stands for a
+    failing run, unless the command needs only its schedule (`or_search`).  Imported logs are refused if the command
+    repeats a run's faults (`needs_faults`).
     """
 
     def __init__(self, *, or_campaign: bool = False, or_search: bool = False, needs_faults: bool = False) -> None:
@@ -78,7 +78,7 @@ class RunPath(NamedPath):
         if ctx and ctx.resilient_parsing:
             return path
         if names_failure(path) or (is_campaign(path) and not self._or_campaign):
-            from onethrone.harness.campaign import failure_names
+            from onethrone.harness.campaign.analysis import failure_names
 
             name, path = path, failure_names.run_of(path, (ctx and ctx.params.get("results")) or Path("results"))
             click.echo(f"onethrone: {name} stands for {path}", err=True)

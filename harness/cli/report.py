@@ -20,9 +20,9 @@ from onethrone.harness.common.progress import working
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.common.terminal import OutputLost
 from onethrone.harness.report.edn import checked_ops, edn
-from onethrone.harness.report.junit import run_junit
-from onethrone.harness.report.markdown import run_markdown, run_summary
-from onethrone.harness.report.page import write_report
+from onethrone.harness.report.outputs.junit import run_junit
+from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
+from onethrone.harness.report.outputs.page import write_report
 from onethrone.harness.results import folder as folders
 
 TEXT_FORMATS = ("md", "summary", "junit")
@@ -103,7 +103,7 @@ def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) ->
 
 def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
     """Write a campaign's report again, in its folder.  Raises UsageError, OSError."""
-    from onethrone.harness.campaign.report import write
+    from onethrone.harness.campaign.outputs.report import write
 
     if out is not None or group is not None:
         raise UsageError(
@@ -117,7 +117,8 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
 
 
 def _render(path: Path, form: str) -> str:
-    from onethrone.harness.campaign import junit, markdown, results
+    from onethrone.harness.campaign.analysis import results
+    from onethrone.harness.campaign.outputs import junit, markdown
 
     if folders.is_campaign(path):
         campaign = results.read(path)

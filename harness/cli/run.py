@@ -31,7 +31,7 @@ from onethrone.harness.runs.options import (
 )
 
 if TYPE_CHECKING:
-    from onethrone.harness.report.ci_files import CiFiles
+    from onethrone.harness.report.outputs.ci_files import CiFiles
     from onethrone.harness.runs.run import RunOutcome
 
 
@@ -88,7 +88,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
 
 def _print_outcome(outcome: RunOutcome, as_json: bool) -> None:
     """The verdict, and for a run that repeats an incident both sequences of leaders."""
-    from onethrone.harness.report.comparison import of_run
+    from onethrone.harness.report.incident.comparison import of_run
     from onethrone.harness.results.best_effort import warn_on_error
 
     comparison = None
@@ -102,7 +102,8 @@ def _print_outcome(outcome: RunOutcome, as_json: bool) -> None:
 
 def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
     """Print what a run would do; as JSON the schedule, as --schedule takes it."""
-    from onethrone.harness.runs import dry_run, run_schedule
+    from onethrone.harness.runs import dry_run
+    from onethrone.harness.runs.scheduling import run_schedule
 
     result = dry_run.dry_run(plan, foreign=foreign)
     click.echo(result.schedule.to_json() if as_json else result.text)

@@ -43,7 +43,7 @@ from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
 
 if TYPE_CHECKING:
-    from onethrone.harness.report.ci_files import CiFiles
+    from onethrone.harness.report.outputs.ci_files import CiFiles
 
 SAVED_MAX = 10
 """Maximum number of failing seeds whose folders a sweep saves. The others are listed with their commands."""

@@ -37,10 +37,11 @@ from onethrone.harness.runs.options import (
     source_plan,
     with_consent,
 )
-from onethrone.harness.systems import notation, registry, uploads
+from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
+from onethrone.harness.systems.packages import uploads
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.system_check.check import SystemCheck

@@ -45,15 +45,15 @@ def main(argv: list[str]) -> int:
     os.nice(10)  # beside runs on hosts, whose servers keep time
     campaign = Path(arguments[0])
     if task == "judge":
-        from onethrone.harness.campaign.host_run import judge
+        from onethrone.harness.campaign.jobs.host_run import judge
 
         judge(campaign, campaign / "runs" / arguments[1], arguments[2], " ".join(arguments[3:]))
     elif task == "notify":
-        from onethrone.harness.campaign.webhook import send
+        from onethrone.harness.campaign.outputs.webhook import send
 
         return send(campaign, arguments[1])
     elif task == "report":
-        from onethrone.harness.campaign.report import write
+        from onethrone.harness.campaign.outputs.report import write
 
         write(campaign)
     return 0

@@ -22,7 +22,7 @@ def cache() -> Path:
 
 
 def programs() -> Path:
-    """For the programs of systems, unpacked (`harness.systems.program_cache`).  Hosts on this machine may see it."""
+    """For unpacked programs (`harness.systems.packages.program_cache`).  Hosts on this machine may see it."""
     return cache() / "programs" / "trees"
 
 

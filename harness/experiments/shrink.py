@@ -48,7 +48,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
-from onethrone.harness.runs.run_schedule import impossible_faults, over_limits
+from onethrone.harness.runs.scheduling.run_schedule import impossible_faults, over_limits
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import JOURNAL, Request, Series, program_of
 from onethrone.harness.shrink import passes

@@ -1,7 +1,7 @@
 """Where the hosts of a run are, after faults have given them other addresses.
 
 The model.  A host begins with its *home* address.  Faults and the servers' definitions name it by that one throughout,
-and each host translates them (`nemesis.injector.addresses`).  Clients, polls and log parsers read this book.
+and each host translates them (`nemesis.injector.network.addresses`).  Clients, polls and log parsers read this book.
 
 A fresh address is the one that has been free for the longest.  There are `SPARES` for each host, so the supply never
 ends.  They follow from the home addresses, so two runs on different hosts of one lab never take the same one.

@@ -14,8 +14,8 @@ from onethrone.harness.importer.dates import Calendar
 from onethrone.harness.importer.parts import UNDATED, UNDERSTOOD, FileFacts, LogPart, LogSplitter
 from onethrone.harness.importer.servers import Ensemble
 from onethrone.harness.importer.sources import SkippedFile
-from onethrone.harness.systems.log_formats import LogFormat
-from onethrone.harness.systems.log_timestamps import ZONE_STEP_NS
+from onethrone.harness.systems.logs.log_formats import LogFormat
+from onethrone.harness.systems.logs.log_timestamps import ZONE_STEP_NS
 
 UNRECOGNIZED = "of no known system"
 _ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")

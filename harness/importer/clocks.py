@@ -33,7 +33,7 @@ from typing import NamedTuple
 from onethrone.checker.imported import ImportedClock
 from onethrone.harness.importer.parts import LogPart, PendingOp
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS
+from onethrone.harness.systems.logs.log_timestamps import MINUTE_NS, SECOND_NS
 
 EVENTS_MAX = 50_000
 """Maximum number of a part's events that are searched for causes and effects."""

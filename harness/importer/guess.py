@@ -49,11 +49,11 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.report.changes.incident_file import Gap, Incident
-from onethrone.harness.report.incident_words import QUOTE_MAX
+from onethrone.harness.report.incident.incident_words import QUOTE_MAX
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
-from onethrone.harness.systems.log_formats import CLOSED_KINDS, STORES
-from onethrone.harness.systems.log_parsing import failure_kind, printable, shorten
+from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, STORES
+from onethrone.harness.systems.logs.log_parsing import failure_kind, printable, shorten
 
 FAULTS_MAX = 12
 EVENTS_MAX = 200_000

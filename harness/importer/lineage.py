@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from onethrone.harness.importer.parts import SELF, PendingOp
 from onethrone.harness.importer.servers import Ensemble, Server
-from onethrone.harness.systems.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
+from onethrone.harness.systems.logs.log_timestamps import MINUTE_NS, SECOND_NS, ZONE_STEP_NS
 
 REBUILD_NS = 10 * MINUTE_NS
 """Two logs that are less than this apart, and show no start, are taken to have no rebuild between them."""

@@ -37,9 +37,9 @@ from onethrone.harness.importer.dates import DISORDER_NS, Calendar
 from onethrone.harness.importer.signs_of_life import SignsOfLife
 from onethrone.harness.importer.source_file import SourceFile
 from onethrone.harness.importer.sources import Log
-from onethrone.harness.systems.log_formats import PRIMARY_KINDS, LogFormat, Record, ServerNames, Symptom, Timestamp
-from onethrone.harness.systems.log_parsing import LINE_MAX, printable, trouble_in
-from onethrone.harness.systems.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
+from onethrone.harness.systems.logs.log_formats import PRIMARY_KINDS, LogFormat, Record, ServerNames, Symptom, Timestamp
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, printable, trouble_in
+from onethrone.harness.systems.logs.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,

@@ -31,8 +31,8 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.log_formats import LogFormat
-from onethrone.harness.systems.log_timestamps import DAY_NS
+from onethrone.harness.systems.logs.log_formats import LogFormat
+from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 
 LENGTH_MAX_NS = 10 * 365 * DAY_NS
 PEEKED_LINES = 100

@@ -17,8 +17,8 @@ from __future__ import annotations
 import re
 from collections import deque
 
-from onethrone.harness.systems.log_formats import QUIET_NS
-from onethrone.harness.systems.log_timestamps import SECOND_NS
+from onethrone.harness.systems.logs.log_formats import QUIET_NS
+from onethrone.harness.systems.logs.log_timestamps import SECOND_NS
 from onethrone.harness.systems.reports import StateReport
 
 RECENT_NS = 60 * SECOND_NS

@@ -18,9 +18,9 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.importer.log_stream import Account, RecordStream, entries
 from onethrone.harness.importer.log_text import Allowance, Line, NotALog, add_note, lines_of
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import Record, Timestamp
-from onethrone.harness.systems.log_timestamps import DAY_NS
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Record, Timestamp
+from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 
 SAMPLE_LINES = 2000
 """Number of lines at the start of a file from which we learn its direction."""

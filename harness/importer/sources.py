@@ -30,7 +30,7 @@ from typing import IO
 from onethrone.harness import UsageError
 from onethrone.harness.importer.log_text import CHUNK_BYTES, Allowance, NotALog
 from onethrone.harness.importer.source_file import SourceFile, Spool, reason_of
-from onethrone.harness.systems.log_timestamps import DAY_NS
+from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 
 FILES_MAX = 5000
 """Maximum number of files and folders in one import."""

@@ -9,7 +9,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Versioned
-from onethrone.harness.systems.program_cache import version_key
+from onethrone.harness.systems.packages.program_cache import version_key
 
 
 def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:

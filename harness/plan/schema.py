@@ -42,7 +42,7 @@ from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
-from onethrone.nemesis.injector.resolver import name_of
+from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8

@@ -22,14 +22,13 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report import comparison, incident_page
 from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.clients import ClientRequests
-from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.doubts import doubts_of
-from onethrone.harness.report.drawing import group_data, observed, run_data
-from onethrone.harness.report.election_view import ElectionView, election_view
+from onethrone.harness.report.elections.election_view import ElectionView, election_view
+from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
+from onethrone.harness.report.elections.lease_view import lease_view
 from onethrone.harness.report.faults import describe_latency, fault_row, kind_descriptions
 from onethrone.harness.report.formatting import (
     as_dict,
@@ -40,18 +39,19 @@ from onethrone.harness.report.formatting import (
     truncate,
     visible,
 )
-from onethrone.harness.report.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
-from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
-from onethrone.harness.report.incident_view import IncidentView, incident_view
-from onethrone.harness.report.lanes import Lanes
-from onethrone.harness.report.lease_view import lease_view
-from onethrone.harness.report.log_excerpt import excerpt
-from onethrone.harness.report.logs import ServerLogs
+from onethrone.harness.report.incident import comparison, incident_page
+from onethrone.harness.report.incident.incident_view import IncidentView, incident_view
 from onethrone.harness.report.members import member_table
-from onethrone.harness.report.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import known_finding, next_steps
+from onethrone.harness.report.server_logs.log_excerpt import excerpt
+from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.report.story import tell
+from onethrone.harness.report.timeline.connectivity import connectivity
+from onethrone.harness.report.timeline.drawing import group_data, observed, run_data
+from onethrone.harness.report.timeline.history_lines import CUT_SHORT, HistoryLines
+from onethrone.harness.report.timeline.lanes import Lanes
+from onethrone.harness.report.timeline.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     ViolationRow,

@@ -18,9 +18,9 @@ from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
-from onethrone.harness.report.logs import LogLine, ServerLogs
 from onethrone.harness.report.members import change_name
 from onethrone.harness.report.outages import Activity
+from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.nemesis.formatting import join_names
 
 QUOTE_LENGTH_MAX = 300

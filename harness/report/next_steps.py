@@ -35,7 +35,7 @@ from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.run_op import run_of
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
-from onethrone.harness.systems.log_formats import STORES
+from onethrone.harness.systems.logs.log_formats import STORES
 from onethrone.nemesis import SEED_MAX
 
 TRY_FIX = "Try the release with the fix"

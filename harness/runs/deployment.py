@@ -32,20 +32,20 @@ from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs import names
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.fault_router import FaultRouter
-from onethrone.harness.runs.installation import Installation
-from onethrone.harness.runs.intake import EVENTS, HEARTBEATS, Intake
-from onethrone.harness.runs.server_files import ServerFiles
-from onethrone.harness.runs.startup import StartOrder
-from onethrone.harness.runs.status_poller import StatusPoller
+from onethrone.harness.runs.faults.fault_router import FaultRouter
+from onethrone.harness.runs.servers import names
+from onethrone.harness.runs.servers.installation import Installation
+from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
+from onethrone.harness.runs.servers.server_files import ServerFiles
+from onethrone.harness.runs.servers.startup import StartOrder
+from onethrone.harness.runs.servers.status_poller import StatusPoller
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
-from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
+from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 LOG = logging.getLogger(__name__)
 

@@ -19,10 +19,11 @@ from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_of
-from onethrone.harness.runs import programs, run_schedule
+from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,

@@ -43,7 +43,7 @@ from onethrone.harness.results.run_op import run_value
 from onethrone.harness.runs import attach, programs
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.names import nodes_of
+from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import document, guess
@@ -52,7 +52,7 @@ from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.recognition import ServiceLog
 from onethrone.harness.systems.images import sources as images
-from onethrone.harness.systems.program_cache import UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX

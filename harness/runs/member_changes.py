@@ -39,7 +39,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.member_polls import MemberPolls
 from onethrone.harness.systems.interface import System
-from onethrone.harness.systems.log_parsing import printable
+from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.members import MemberChange, Reconfiguration
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis.kinds.interface import Request

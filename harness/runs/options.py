@@ -144,7 +144,9 @@ def limits_of(options: Options) -> Limits:
 
 def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
     """The plan of a written schedule, with the limits of the options.  Raises UsageError if it exceeds them."""
-    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+    from onethrone.harness.runs.scheduling import (
+        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+    )
 
     plan = checks.check(plan.limited(limits_of(options)), "")
     run_schedule.load_schedule(plan)
@@ -335,7 +337,9 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
 
 def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     """What the user may not expect of this run."""
-    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+    from onethrone.harness.runs.scheduling import (
+        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+    )
 
     if plan.ensemble.bug:
         servers = "every server that can have it" if plan.hosts.systems else "every server"
@@ -408,7 +412,9 @@ def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
 
 
 def _with_spares(plan: plans.Plan, where: Path | str) -> plans.Plan:
-    from onethrone.harness.runs import run_schedule  # it loads paramiko, which a shell's completion cannot wait for
+    from onethrone.harness.runs.scheduling import (
+        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+    )
 
     larger = run_schedule.with_spares(plan)
     return plan if larger is plan else checks.check(larger, where)

@@ -32,10 +32,11 @@ from onethrone.harness.common.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.results import run_op
-from onethrone.harness.systems import program_cache, tools
+from onethrone.harness.systems import tools
 from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
-from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.packages import program_cache
+from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
 from onethrone.nemesis.formatting import join_names
 

@@ -77,25 +77,26 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import custom_workload, programs, run_schedule
+from onethrone.harness.runs import custom_workload, programs
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.elections.interface import ElectionRules, Watch
-from onethrone.harness.runs.intake import NoEpochs
 from onethrone.harness.runs.judging import write_verdict
-from onethrone.harness.runs.live_faults import LiveFaults
-from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.member_changes import MemberChanges
-from onethrone.harness.runs.names import nodes_of
-from onethrone.harness.runs.nemesis_driver import NemesisDriver
-from onethrone.harness.runs.releases import Release, Releases, check_claims
-from onethrone.harness.runs.startup import SetupFailed
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.live_faults import LiveFaults
+from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.servers.intake import NoEpochs
+from onethrone.harness.runs.servers.names import nodes_of
+from onethrone.harness.runs.servers.releases import Release, Releases, check_claims
+from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.harness.systems.log_parsing import IncompleteLog, UnreadableLog, by_hosts
+from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.interface import SocketLike

@@ -45,7 +45,9 @@ class PhaseTimer:
         self._deadline: tuple[float, str] | None = None
         length_s, time = deadlines.length_s, plan.time
         phase = b'"f":"phase","value":{"phase":"%s"'
-        if plan.nemesis.max_down is not None:  # faults wait for servers to rejoin: see `harness.runs.nemesis_driver`
+        if (
+            plan.nemesis.max_down is not None
+        ):  # faults wait for servers to rejoin: see `harness.runs.scheduling.nemesis_driver`
             length_s += length_s + time.start_s
         self._steps = [
             (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),

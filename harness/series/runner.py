@@ -52,7 +52,7 @@ from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.judging import write_verdict
-from onethrone.harness.runs.run_schedule import load_schedule
+from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.series import journal
 from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines

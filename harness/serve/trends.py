@@ -9,8 +9,8 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.campaign.figures import MEDIAN_MIN
 from onethrone.harness.campaign.journal import Amount, Measure
+from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN
 from onethrone.harness.serve.catalog import FILE_MAX, CatalogRow
 from onethrone.harness.serve.tree import NotFound, Tree
 

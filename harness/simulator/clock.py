@@ -2,8 +2,8 @@
 
     reading = base + (true_ns - since) * rate / 1,000,000       a rate of 1,000,000 is normal, and 0 is frozen
 
-A clock never runs backward (`nemesis.injector.clocks`). When the fault ends, a clock that fell behind catches up, and
-one that got ahead stays ahead until its server restarts.
+A clock never runs backward (`nemesis.injector.clock.clocks`). When the fault ends, a clock that fell behind catches up,
+and one that got ahead stays ahead until its server restarts.
 """
 
 from __future__ import annotations

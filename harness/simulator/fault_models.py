@@ -28,8 +28,8 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.faults import Fault, ResolvedFault
-from onethrone.nemesis.injector.data_files import CUT_MAX_BYTES
-from onethrone.nemesis.injector.resolver import name_of
+from onethrone.nemesis.injector.disk.data_files import CUT_MAX_BYTES
+from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.cpu_throttle import period_ms
 from onethrone.nemesis.kinds.dns import STALE, SWAP, stale_addresses

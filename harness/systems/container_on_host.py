@@ -5,7 +5,8 @@
     python3 container_on_host.py follow ...      prints a log file that it writes, like `tail -F`
 
 The model.  A container has its own files, processes and hostname, and the network of its host.  Its processes descend
-from this program, the *launcher*, so faults find them like those of any server (`nemesis.injector.process_tree`).
+from this program, the *launcher*, so faults find them like those of any server
+(`nemesis.injector.server.process_tree`).
 
     container.json            what to run (`harness.systems.containers`)
     programs/NAME/rootfs      the image, a read-only layer

@@ -26,7 +26,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
-from onethrone.harness.systems import container_on_host, uploads
+from onethrone.harness.systems import container_on_host
+from onethrone.harness.systems.packages import uploads
 
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 

@@ -21,7 +21,7 @@ from onethrone.harness.systems.interface import (
     ServerSpec,
     Timing,
 )
-from onethrone.harness.systems.log_parsing import LINE_MAX
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX
 from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,

@@ -14,10 +14,10 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from onethrone.harness.systems import conda, pypi, uploads
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.program_cache import Platform, Tree, UnavailableProgram, cached
+from onethrone.harness.systems.packages import conda, pypi, uploads
+from onethrone.harness.systems.packages.program_cache import Platform, Tree, UnavailableProgram, cached
 
 SOURCES = ("conda", "pypi", "upload", "image", "debian")
 _NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)

@@ -30,7 +30,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.systems import conformance, kubernetes_files
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
-from onethrone.harness.systems.log_formats import LogFormat, SupportsImport
+from onethrone.harness.systems.logs.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 

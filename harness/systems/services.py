@@ -1,7 +1,7 @@
 """Services: what runs beside the servers and takes no part in their election, such as a proxy or a set-up job.
 
 The model.  A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
-three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.startup`).
+three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.servers.startup`).
 
 From a Compose file:
 
@@ -21,7 +21,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems.containers import Condition, HealthCheck, Service, Volume, exec_command
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
-from onethrone.harness.systems.program_cache import Tree
+from onethrone.harness.systems.packages.program_cache import Tree
 from onethrone.harness.systems.reports import ServerReport
 
 LOG = "service.log"

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from onethrone.harness.common import user_dirs
-from onethrone.harness.systems import conda
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.program_cache import Platform, UnavailableProgram
+from onethrone.harness.systems.packages import conda
+from onethrone.harness.systems.packages.program_cache import Platform, UnavailableProgram
 
 Name = Literal["docker-compose", "skopeo", "umoci", "crun"]
 

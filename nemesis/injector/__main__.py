@@ -108,7 +108,7 @@ def _become_daemon(folder: str, path: str, heal_after_s: float, write_fd: int) -
     """Never returns."""
     import traceback
 
-    from onethrone.nemesis.injector import net
+    from onethrone.nemesis.injector.network import net
 
     def report(answer: object) -> None:
         os.write(write_fd, json.dumps(answer).encode() + b"\n")

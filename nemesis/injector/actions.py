@@ -30,26 +30,20 @@ import time
 from collections.abc import Generator
 from typing import Any, Callable, ClassVar
 
-from onethrone.nemesis.injector import (
-    capabilities,
-    clocks,
-    linux,
-    net,
-    packet_queues,
-    releases,
-    tcp_retries,
-    wall_clock,
-)
-from onethrone.nemesis.injector.addresses import check_book, check_home, mac_of
+from onethrone.nemesis.injector import capabilities, linux
+from onethrone.nemesis.injector.clock import clocks, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
-from onethrone.nemesis.injector.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
+from onethrone.nemesis.injector.disk.syncs import Syncs, untrapped_ways
+from onethrone.nemesis.injector.disk.volume import Volume
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
-from onethrone.nemesis.injector.syncs import Syncs, untrapped_ways
-from onethrone.nemesis.injector.throttle import Throttle
-from onethrone.nemesis.injector.volume import Volume
+from onethrone.nemesis.injector.network import net, packet_queues, tcp_retries
+from onethrone.nemesis.injector.network.addresses import check_book, check_home, mac_of
+from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
+from onethrone.nemesis.injector.server import releases
+from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.server.throttle import Throttle
 
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
@@ -142,8 +136,9 @@ class NetAction(Action):
     routed    [address]: it is refused if there is no route to one of them
     port      only what goes to or comes from that port
     clients   {"ports", "spared": [address], "user"}: nobody else reaches these ports
-    backend   "delay-line": a line does to all links what the first one says (`nemesis.injector.delay_line`).  With
-              `clients`, it does what their "link" says, and nobody is cut off.  With `only_data`, TCP itself is spared
+    backend   "delay-line": a line does to all links what the first one says (`nemesis.injector.network.delay_line`).
+              With `clients`, it does what their "link" says, and nobody is cut off.  With `only_data`, TCP itself is
+              spared
     """
 
     do = "net"
@@ -282,7 +277,7 @@ class NetAction(Action):
 
 
 class DnsAction(Action):
-    """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.resolver`).
+    """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.network.resolver`).
 
     A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  If this host is one of the
     hosts, its server may exit because it cannot bind its name.  It is then restarted, as a supervisor would do.
@@ -506,7 +501,7 @@ class PauseAction(Action):
 
 
 class ThrottleAction(Action):
-    """The server runs for only `percent` of each `period_ms` (`nemesis.injector.throttle`)."""
+    """The server runs for only `percent` of each `period_ms` (`nemesis.injector.server.throttle`)."""
 
     do = "throttle"
 
@@ -582,11 +577,11 @@ class KillAction(Action):
 
 
 class MoveAction(Action):
-    """The server is killed, and the host is cut off until it has another address (`harness.runs.moves`).
+    """The server is killed, and the host is cut off until it has another address (`harness.runs.faults.moves`).
 
     The request has the host's `home` address.  The fault holds the server down, so `KillAction` starts it, unless the
     request `arrive` has done so earlier.  The request `addresses` starts no fault.  It has the `book`
-    (`nemesis.injector.addresses`), all `addresses` by host, `home`, and the server's `files`.
+    (`nemesis.injector.network.addresses`), all `addresses` by host, `home`, and the server's `files`.
     """
 
     do = "move"
@@ -642,7 +637,7 @@ class MoveAction(Action):
 
 
 class PowerCutAction(Action):
-    """The host is cut off, and its server is killed and loses what it has not synced (`nemesis.injector.unsynced`).
+    """The host is cut off.  Its server is killed and loses what it has not synced (`nemesis.injector.disk.unsynced`).
 
     The fault holds the server down, so `KillAction` starts it.
     """
@@ -687,7 +682,7 @@ class PowerCutAction(Action):
 
 
 class UpgradeAction(Action):
-    """The server is stopped, and another release takes its place (`nemesis.injector.releases`).
+    """The server is stopped, and another release takes its place (`nemesis.injector.server.releases`).
 
     The request has `version`, `server`, `files` ({path: source}), `symlinks` ({path: target}) and `marks` ([path]).
     The fault holds the server down, so `KillAction` starts it.  The release stays: its data may not suit the old one.
@@ -825,7 +820,7 @@ class DiskFullAction(Action):
 
 
 class SyncAction(Action):
-    """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.sync_supervisor`)."""
+    """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.disk.sync_supervisor`)."""
 
     do = "syncs"
 

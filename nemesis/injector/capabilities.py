@@ -171,7 +171,7 @@ def shell(script: str) -> str:
 
 
 def seccomp() -> str:
-    """Whether a server's system calls can be trapped (`nemesis.injector.seccomp`)."""
+    """Whether a server's system calls can be trapped (`nemesis.injector.disk.seccomp`)."""
     result = _run([sys.executable, "-I", "-S", "-c", SECCOMP])
     return "" if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
 

@@ -29,13 +29,14 @@ import time
 import traceback
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import PROTOCOL, net
+from onethrone.nemesis.injector import PROTOCOL
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.file_streams import FileStream
 from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.network import net
 from onethrone.nemesis.injector.operations import Operations
-from onethrone.nemesis.injector.processes import Operation
+from onethrone.nemesis.injector.server.processes import Operation
 from onethrone.nemesis.injector.starvation import StarvationMonitor
 from onethrone.nemesis.injector.watchdog import Watchdog
 

@@ -30,10 +30,10 @@ import time
 from collections.abc import Generator
 from typing import Any
 
-from onethrone.nemesis.injector.data_files import NAMED_MAX, DataDirectory, Steps, offset_in
+from onethrone.nemesis.injector.disk.data_files import NAMED_MAX, DataDirectory, Steps, offset_in
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.processes import Operation, ServerProcess
+from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
 
 CHANGES = ("wipe", "restore", "truncate", "bitflip")
 COPIES_MAX = 8

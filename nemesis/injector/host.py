@@ -9,15 +9,15 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Callable
 
-from onethrone.nemesis.injector import addresses, net, packet_queues
-from onethrone.nemesis.injector.attached import AttachedServer
+from onethrone.nemesis.injector.clock.wall_clock import ShiftedClock
+from onethrone.nemesis.injector.disk.state_files import StateFileWatcher
+from onethrone.nemesis.injector.disk.volume import Volume, unmount
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.names import Names
-from onethrone.nemesis.injector.processes import Operation, ServerProcess
-from onethrone.nemesis.injector.state_files import StateFileWatcher
+from onethrone.nemesis.injector.network import addresses, net, packet_queues
+from onethrone.nemesis.injector.network.names import Names
+from onethrone.nemesis.injector.server.attached import AttachedServer
+from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later, Triggers
-from onethrone.nemesis.injector.volume import Volume, unmount
-from onethrone.nemesis.injector.wall_clock import ShiftedClock
 
 
 class Host:

@@ -20,9 +20,10 @@ import shutil
 import time
 from typing import Any
 
-from onethrone.nemesis.injector import addresses, linux, net, packet_queues
+from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
+from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.watchdog import STATE, heal_folder
 
 RECENT_S = 900.0

@@ -11,7 +11,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     define      {"server", "empty"}                         for the next `start`; faults keep their hold on the server
                 with {"empty": true}, its data is deleted
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
-                                                            one that somebody else runs (`nemesis.injector.attached`)
+                                                            somebody else's (`nemesis.injector.server.attached`)
     stop        {"how": "stop" | "kill", "stop_s"}          stop the server permanently; not a fault
     undo        {"fault"}
     disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
@@ -30,12 +30,13 @@ import contextlib
 from collections.abc import Generator
 from typing import Any
 
-from onethrone.nemesis.injector import capabilities, net
+from onethrone.nemesis.injector import capabilities
 from onethrone.nemesis.injector.actions import ACTIONS, DataAction, Handler
-from onethrone.nemesis.injector.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.network import net
+from onethrone.nemesis.injector.server.attached import AttachedServer, check_attached
+from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
 
 
 class Operations:

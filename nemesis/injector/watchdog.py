@@ -31,10 +31,13 @@ import time
 import traceback
 from typing import Any
 
-from onethrone.nemesis.injector import addresses, attached, linux, net, packet_queues, vdso, wall_clock
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.clock import vdso, wall_clock
+from onethrone.nemesis.injector.disk.volume import unmount
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.process_tree import ProcessTree
-from onethrone.nemesis.injector.volume import unmount
+from onethrone.nemesis.injector.network import addresses, net, packet_queues
+from onethrone.nemesis.injector.server import attached
+from onethrone.nemesis.injector.server.process_tree import ProcessTree
 
 DELETE_RULES_S = 20.0
 """Maximum seconds to try again to remove the rules of the network."""

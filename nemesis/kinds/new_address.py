@@ -7,7 +7,7 @@ before the fault ends, and its name follows at the end:
      |--- down, and cut off ---|--- runs; the name is stale ---|--- the name is right
 
 Without `late_s`, the name is right before the server starts.  With a `late_s` of at least `for_s`, or in a fault
-without a length, the server starts again at once.  `harness.runs.moves` says how other faults follow.
+without a length, the server starts again at once.  `harness.runs.faults.moves` says how other faults follow.
 
 Example: two followers swap addresses, are down for 1 s, and then have each other's names for 20 s.
 

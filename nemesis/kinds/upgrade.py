@@ -16,7 +16,7 @@ VERSION = r"(?!.*\.toml)[0-9A-Za-z][0-9A-Za-z._+-]{0,39}"
 
 
 class Upgrade(OnServers):
-    """The run adds the release's files and command to each request (`harness.runs.releases`)."""
+    """The run adds the release's files and command to each request (`harness.runs.servers.releases`)."""
 
     name = "upgrade"
     doc = (

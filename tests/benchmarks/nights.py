@@ -24,7 +24,7 @@ from typing import NamedTuple
 import click
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.outcome import size_of
+from onethrone.harness.campaign.jobs.outcome import size_of
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE
 

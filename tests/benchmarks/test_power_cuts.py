@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from tests.nemesis.injector import power_cut_trial
-from tests.nemesis.injector.syncing_program import WAYS
+from tests.nemesis.injector.disk import power_cut_trial
+from tests.nemesis.injector.disk.syncing_program import WAYS
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.benchmark, pytest.mark.timeout(900)]

@@ -27,8 +27,8 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
-from onethrone.harness.report.messages import MESSAGES_MAX, columns
-from onethrone.harness.report.page import render
+from onethrone.harness.report.outputs.page import render
+from onethrone.harness.report.timeline.messages import MESSAGES_MAX, columns
 from tests.support.browser import chromium as chromium  # noqa: PLC0414 - a fixture
 from tests.support.paths import ROOT
 from tests.support.server_logs import write_logs

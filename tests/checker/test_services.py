@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.page import write_report
+from onethrone.harness.report.outputs.page import write_report
 from tests.checker.gray_story import outage
 from tests.checker.lease_story import LeaseStory
 from tests.checker.story import Story, good

@@ -14,7 +14,7 @@ import onethrone
 from onethrone import systems, testing
 from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.plan import Canary
+from onethrone.harness.campaign.planning.plan import Canary
 from onethrone.harness.cli.commands import onethrone as command_line
 from onethrone.harness.plan.options import EnsemblePlan
 from onethrone.harness.simulator.run import simulate

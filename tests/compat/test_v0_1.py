@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.analysis.totals import read_totals
 from tests.journeys import command
 
 V0_1 = Path(__file__).with_name("v0_1")

@@ -162,9 +162,9 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
             ("onethrone.harness.experiments.bisect.versions._output", started),
-            ("onethrone.harness.systems.conda._solver", started),
-            ("onethrone.harness.systems.pypi._pip", started),
-            ("onethrone.harness.systems.pypi.list_releases", lambda project: saved.RELEASES),
+            ("onethrone.harness.systems.packages.conda._solver", started),
+            ("onethrone.harness.systems.packages.pypi._pip", started),
+            ("onethrone.harness.systems.packages.pypi.list_releases", lambda project: saved.RELEASES),
         ):
             stack.enter_context(patch(name, replacement))
         yield
@@ -174,7 +174,7 @@ def _harmless(folder: Path) -> Iterator[None]:
 def _stopping() -> Iterator[None]:
     """Whatever would begin a run, a campaign, a search or hosts ends with `STARTED` instead."""
     import onethrone.harness.campaign.controller
-    import onethrone.harness.campaign.host_check
+    import onethrone.harness.campaign.planning.host_check
     import onethrone.harness.cli.campaign
     import onethrone.harness.cli.hosts
     import onethrone.harness.cli.simulate
@@ -246,7 +246,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),
             (onethrone.harness.common.pyz, "build", cache(onethrone.harness.common.pyz.build)),
-            (onethrone.harness.campaign.host_check, "check", started),
+            (onethrone.harness.campaign.planning.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
             (onethrone.harness.hosts.provision.registry, "up", started),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign import outcome_sum, results
+from onethrone.harness.campaign.analysis import outcome_sum, results
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.experiments.failover import schedules

@@ -257,7 +257,7 @@ def _run_command(box: Box) -> list[str]:
 
 
 def _campaign_text(box: Box) -> bytes:
-    from onethrone.harness.campaign.plan_template import TEMPLATE
+    from onethrone.harness.campaign.planning.plan_template import TEMPLATE
 
     rng = box.rng
     text = rng.choice([
@@ -291,7 +291,7 @@ def _campaign_command(arguments: list[str], box: Box) -> int:
     except SystemExit as stop:
         if stop.code != STARTED or "--resume" not in arguments:
             raise
-    from onethrone.harness.campaign.report import write
+    from onethrone.harness.campaign.outputs.report import write
 
     write(box.folder / "campaign")  # the campaign itself does, in a process of its own
     return STARTED

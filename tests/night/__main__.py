@@ -33,9 +33,9 @@ from xml.etree import ElementTree as ET
 import msgspec
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.host_run import run_folder
-from onethrone.harness.campaign.totals import RunCounts
+from onethrone.harness.campaign.analysis.totals import RunCounts
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.common import signals
 from onethrone.harness.runs import consent
 from tests.night.lab_worker import LabWorker, command_line, in_namespaces, write_config

@@ -13,14 +13,15 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT, ZAB
-from onethrone.harness.campaign import forecast, host_run
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.analysis.totals import TIME_UP, Case, FollowUp
+from onethrone.harness.campaign.jobs import host_run
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature, save
 from onethrone.harness.campaign.journal import SPEC, CampaignJournal, Job, JobSpec
-from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan, HostsSection, Target
+from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import TIME_UP, Case, FollowUp
 from onethrone.nemesis.faults import default_kinds
 from tests.support.paths import RECORDED
 

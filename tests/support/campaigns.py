@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.totals import Totals, read_totals
+from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.series import child
 from tests.support.processes import ONETHRONE
 

@@ -26,11 +26,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.host_run import run_folder
+from onethrone.harness.campaign.jobs.launcher import backoff_s
 from onethrone.harness.campaign.journal import SPEC
-from onethrone.harness.campaign.launcher import backoff_s
-from onethrone.harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.remote import relay
 from onethrone.harness.campaign.remote.messages import File, Finished, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import kit_of, with_schedule_in

@@ -27,15 +27,16 @@ import msgspec
 
 import onethrone
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import plan as plans
-from onethrone.harness.campaign.plan import CampaignPlan, Notify
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Notify
 from onethrone.harness.campaign.remote.messages import BYTES_MAX, File, Files, Kit, unpack
 from onethrone.harness.common import files, toml
 from onethrone.harness.plan.schema import Plan, host_names, system_of
-from onethrone.harness.systems import notation, uploads
+from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.lease.file import store_file
+from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.toml_system import schema, sources
 
 _FOLDER = File(stat.S_IFDIR)

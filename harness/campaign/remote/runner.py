@@ -22,9 +22,9 @@ import msgspec
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.launcher import Launcher, backoff_s
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.launcher import Launcher, backoff_s
+from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
 from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of, with_schedule_in
 from onethrone.harness.campaign.remote.relay import HEADER_BYTES, framed
@@ -211,7 +211,7 @@ class JobRunner:
 
 def check(campaign: Path) -> int:
     """A runner's child: check this machine as the controller checked its own.  Prints what is wrong, in one line."""
-    from onethrone.harness.campaign import host_check
+    from onethrone.harness.campaign.planning import host_check
 
     try:
         plan = lab_plan(_decode((campaign / PLAN).read_text(encoding="utf-8"), CampaignPlan))

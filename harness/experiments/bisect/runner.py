@@ -26,13 +26,13 @@ from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Rele
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.report.standalone_page import StandalonePage
+from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.runs.elections.first_act import NoAct
-from onethrone.harness.runs.run_schedule import OVERHEAD_S, load_schedule
+from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S, load_schedule
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Request, Series, with_schedule
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.program_cache import UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
 

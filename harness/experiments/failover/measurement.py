@@ -38,7 +38,7 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
 from onethrone.harness.results.folder import RunFolder, check_name
-from onethrone.harness.runs.run_schedule import UnsupportedFaults
+from onethrone.harness.runs.scheduling.run_schedule import UnsupportedFaults
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Ended, Request, Series
 from onethrone.nemesis.schedule import Schedule, ScheduleError

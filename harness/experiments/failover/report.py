@@ -20,7 +20,7 @@ from onethrone.harness.experiments.failover.metrics import (
 )
 from onethrone.harness.experiments.failover.rounds import Outcome
 from onethrone.harness.experiments.failover.schedules import REPLACEMENTS
-from onethrone.harness.report.standalone_page import StandalonePage
+from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
 

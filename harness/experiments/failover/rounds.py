@@ -58,8 +58,8 @@ from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.takeovers import takeovers_of
-from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.timeline.connectivity import connectivity
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis.kinds.members import ReplaceMember
 

@@ -33,7 +33,7 @@ from onethrone.harness.experiments.failover.tolerance import SIZED
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.run_schedule import over_limits, run_op_value, why_no_change
+from onethrone.harness.runs.scheduling.run_schedule import over_limits, run_op_value, why_no_change
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.kinds.members import SAME, ReplaceMember

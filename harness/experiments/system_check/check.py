@@ -27,7 +27,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import Node, System
-from onethrone.harness.systems.log_parsing import LOG_FILES_REMEDY, IncompleteLog
+from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, IncompleteLog
 
 LOG_BYTES_MAX = 1 << 30
 LINE_BYTES_MAX = 1 << 20

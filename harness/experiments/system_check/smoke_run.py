@@ -27,7 +27,7 @@ from onethrone.harness.experiments.system_check.findings import Finding, Level
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.runs.run_schedule import draw, run_op_value
+from onethrone.harness.runs.scheduling.run_schedule import draw, run_op_value
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, Fault
 from onethrone.nemesis.formatting import join_names

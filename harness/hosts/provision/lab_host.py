@@ -4,7 +4,7 @@ A host sees this machine's file system read-only, except for its own /tmp, /var/
 /var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users.  It also sees the
 controller's cache of programs, so that nothing has to be uploaded.
 
-Its process 1 adopts orphans, and is its resolver (`nemesis.injector.resolver`).  The hosts' names are not in
+Its process 1 adopts orphans, and is its resolver (`nemesis.injector.network.resolver`).  The hosts' names are not in
 /etc/hosts, so that they can follow a new address.
 """
 
@@ -16,7 +16,7 @@ import socket
 from pathlib import Path
 
 from onethrone.harness.hosts.provision import linux
-from onethrone.nemesis.injector import resolver
+from onethrone.nemesis.injector.network import resolver
 
 OWN_DIRECTORIES = {
     "tmp": "/tmp",

@@ -75,7 +75,7 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
                 raise OSError(f"process {running[0]} does not stop")
             stopped = sorted({*stopped, *running})
             stopped_file.write_text(json.dumps(stopped))
-            # A traced process stops only while its tracer runs (`nemesis.injector.restarts`).
+            # A traced process stops only while its tracer runs (`nemesis.injector.disk.restarts`).
             _signal(list(filter(_is_traced, running)) or running, signal.SIGSTOP)
             time.sleep(0.005)
     elif verb == "thaw":

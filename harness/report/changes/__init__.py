@@ -8,5 +8,6 @@
 
 The finders stay apart because their evidence differs: faults and reported states, faults and acts, or only symptoms.
 Each returns a subclass of the record that adds its evidence, from which its sentences are made.  Whatever counts,
-compares, stores or prints changes needs only the record.  `harness.report.leader_changes` picks a history's finder.
+compares, stores or prints changes needs only the record.  `harness.report.elections.leader_changes` picks a history's
+finder.
 """

@@ -40,7 +40,7 @@ from onethrone.harness.report.changes.incident_bounds import bound
 from onethrone.harness.report.changes.incident_causes import SAME_TIME_NS, GapReports, Signs
 from onethrone.harness.report.changes.incident_file import Flapping, Gap, Incident, Leader
 from onethrone.harness.report.changes.incident_primaries import retell
-from onethrone.harness.systems.log_timestamps import SECOND_NS
+from onethrone.harness.systems.logs.log_timestamps import SECOND_NS
 
 LEADERS_MAX = 5_000
 """Maximum number of leaders and gaps of a summary, together."""

@@ -35,7 +35,7 @@ from onethrone.harness.report.changes.incident_causes import (
     closed_connections,
 )
 from onethrone.harness.report.changes.incident_file import Clue, Gap
-from onethrone.harness.systems.log_formats import QUIET_NS
+from onethrone.harness.systems.logs.log_formats import QUIET_NS
 
 CLOSE_NS = 250_000_000
 """Maximum time from the end of a process until its peers log that their connections are closed."""

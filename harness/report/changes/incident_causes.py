@@ -38,10 +38,10 @@ from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.incident_file import Clue, Gap, Leader, SymptomCount
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import CLOSED_KINDS, PRIMARY_KINDS
-from onethrone.harness.systems.log_layout import text_field
-from onethrone.harness.systems.log_parsing import failure_kind, shorten
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, PRIMARY_KINDS
+from onethrone.harness.systems.logs.log_layout import text_field
+from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten
 
 NEAR_NS = 10_000_000_000
 """A sign this close to a gap may explain it."""

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from onethrone.harness.report.changes.incident_causes import SAME_TIME_NS
 from onethrone.harness.report.changes.incident_file import Clue, Gap, Incident, Leader
-from onethrone.harness.systems.log_formats import PRIMARY_KINDS
+from onethrone.harness.systems.logs.log_formats import PRIMARY_KINDS
 
 CONFIRM_NS = 10_000_000_000
 """Watchers confirm the failure of a primary within this time of each other."""

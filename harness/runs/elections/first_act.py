@@ -19,7 +19,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Profile
-from onethrone.harness.systems.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
+from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""

@@ -32,9 +32,9 @@ from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
 from onethrone.harness.runs.live.session import Session
-from onethrone.harness.runs.live_nemesis import LiveNemesis
 from onethrone.harness.runs.options import plan_of, results_of
 from onethrone.harness.runs.reservation import reserved
+from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.workloads.registers import Workload
 
 REQUESTS_END_S = 60.0

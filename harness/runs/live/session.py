@@ -24,7 +24,7 @@ from onethrone.harness.runs import run
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.status import ClusterStatus
-from onethrone.harness.runs.live_nemesis import LiveNemesis
+from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.workloads.registers import Workload
 from onethrone.nemesis.formatting import join_names
 

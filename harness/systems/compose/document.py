@@ -21,7 +21,7 @@ from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import members_of, project_of
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.systems.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.nemesis.formatting import join_names

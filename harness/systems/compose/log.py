@@ -22,9 +22,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from onethrone.harness.systems import log_formats
 from onethrone.harness.systems.containers import Service
-from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.logs import log_formats
+from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,

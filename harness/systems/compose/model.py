@@ -17,7 +17,7 @@ from msgspec import Meta, field
 
 from onethrone.harness.systems.compose.mounts import Tree
 from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
-from onethrone.harness.systems.log_parsing import go_duration_s
+from onethrone.harness.systems.logs.log_parsing import go_duration_s
 
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""

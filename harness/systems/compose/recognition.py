@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 
 from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.containers import Service
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import LogFormat, MessageReader, Record, ServerNames
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import LogFormat, MessageReader, Record, ServerNames
 from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.nemesis.formatting import join_names
 

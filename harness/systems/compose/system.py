@@ -49,7 +49,7 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
-from onethrone.harness.systems.log_formats import LogFormat
+from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.toml_system import claims, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser

@@ -18,7 +18,7 @@ from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd.log import is_log_line
 from onethrone.harness.systems.etcd.settings import EtcdSettings, yaml_scalars
-from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
+from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
 from onethrone.harness.systems.reports import HostTime, StateReport
 
 VARIABLES = queries.http_get("/debug/vars")

@@ -6,7 +6,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.compose.knowledge import LOCKED, Knowledge, Servers, logged_by_each, unknown
 from onethrone.harness.systems.etcd import attach
-from onethrone.harness.systems.log_parsing import go_duration_s
+from onethrone.harness.systems.logs.log_parsing import go_duration_s
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 
 

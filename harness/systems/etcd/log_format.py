@@ -25,8 +25,8 @@ from dataclasses import replace
 
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
-from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import (
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
+from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     SUBJECTS_MAX,
     SymptomLimiter,

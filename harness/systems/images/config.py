@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import msgspec
 
 from onethrone.harness.common import files
-from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
 
 FILE = "image.json"
 Text = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*\Z")]

@@ -23,7 +23,7 @@ from onethrone.harness.common import files
 from onethrone.harness.systems.images import unpacking
 from onethrone.harness.systems.images.reference import DOCKER_HUB, Reference
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
-from onethrone.harness.systems.program_cache import Contents, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import Contents, UnavailableProgram
 
 HELPER_DEADLINE_S = 60
 

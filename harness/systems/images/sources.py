@@ -26,11 +26,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from onethrone.harness.common import files, progress
-from onethrone.harness.systems import program_cache
 from onethrone.harness.systems.images import reference, registry, unpacking
 from onethrone.harness.systems.images.reference import Reference
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
-from onethrone.harness.systems.program_cache import DEADLINE_S, Contents, Tree, UnavailableProgram
+from onethrone.harness.systems.packages import program_cache
+from onethrone.harness.systems.packages.program_cache import DEADLINE_S, Contents, Tree, UnavailableProgram
 
 ANSWER_S = 60
 """Maximum seconds for a store or a registry to say which image has a name."""

@@ -26,7 +26,7 @@ from onethrone.harness.common import files, user_namespace
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
-from onethrone.harness.systems.program_cache import DEADLINE_S, Contents, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import DEADLINE_S, Contents, UnavailableProgram
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
 """Go's names, by `uname -m`, where they differ."""

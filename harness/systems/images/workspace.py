@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from onethrone.harness.common.user_namespace import as_root
-from onethrone.harness.systems.program_cache import DEADLINE_S, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import DEADLINE_S, UnavailableProgram
 
 BYTES_MAX = 20 << 30
 """Maximum size of an image's layers and its unpacked files together."""

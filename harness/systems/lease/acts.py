@@ -20,7 +20,7 @@ import re2  # type: ignore[import-untyped]
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.lease.acts_on_host import NOT_ALONE, plain
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.reports import CandidateReport, HostTime, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX

@@ -16,7 +16,7 @@ from onethrone.harness.systems.interface import Command, Heartbeat, Node, Server
 from onethrone.harness.systems.lease import acts, acts_on_host, candidate_on_host
 from onethrone.harness.systems.toml_system import commands_on_host, images
 from onethrone.harness.systems.toml_system.log import LOG
-from onethrone.nemesis.injector.processes import DEFAULT_STOP_S
+from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 CONFIGURATION = "commands.json"
 _PROGRAMS = (candidate_on_host, acts_on_host, commands_on_host)

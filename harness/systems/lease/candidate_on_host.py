@@ -4,7 +4,7 @@
     python3 candidate_on_host.py commands.json read     the injector's reader: lasts as long as the run
 
 The model.  Faults reach the stand-in's session.  They spare the keeper, which has the mark of a helper, and with it the
-daemons that have a session of their own (`nemesis.injector.process_tree`).
+daemons that have a session of their own (`nemesis.injector.server.process_tree`).
 
     injector
       reader             owns the terminal and `server.log`, stamps and folds the lines, and runs the probe

@@ -33,8 +33,8 @@ from onethrone.harness.systems.images import reference
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.lease import file, stores
 from onethrone.harness.systems.lease.needs import Needs, is_script
+from onethrone.harness.systems.packages.uploads import IGNORED
 from onethrone.harness.systems.toml_system.sources import may_be_secret
-from onethrone.harness.systems.uploads import IGNORED
 
 Result = TypeVar("Result")
 

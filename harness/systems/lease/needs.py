@@ -28,7 +28,7 @@ from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import provenance
-from onethrone.harness.systems import uploads
+from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.toml_system.sources import JAVASCRIPT, may_be_secret, text_of
 
 PATHS_MAX = 200

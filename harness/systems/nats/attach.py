@@ -16,7 +16,7 @@ from msgspec import Meta
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
-from onethrone.harness.systems.log_parsing import UnreadableLog, sample_line
+from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
 from onethrone.harness.systems.nats.log import META, is_debug_line
 from onethrone.harness.systems.nats.settings import NatsSettings
 from onethrone.harness.systems.reports import GroupCreated, HostTime, StateReport

@@ -35,9 +35,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import Record
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Record
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     GroupCreated,

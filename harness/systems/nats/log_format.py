@@ -21,8 +21,14 @@ import re
 from collections.abc import Iterator
 
 from onethrone.checker.vocabulary import RAFT as RAFT_WORDS
-from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom
-from onethrone.harness.systems.log_parsing import LINE_MAX, SUBJECTS_MAX, SymptomLimiter, failure_kind, go_duration_s
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom
+from onethrone.harness.systems.logs.log_parsing import (
+    LINE_MAX,
+    SUBJECTS_MAX,
+    SymptomLimiter,
+    failure_kind,
+    go_duration_s,
+)
 from onethrone.harness.systems.nats.log import META, RAFT, NatsReader, node_id
 from onethrone.harness.systems.reports import (
     GroupCreated,

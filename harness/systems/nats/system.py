@@ -32,7 +32,7 @@ from types import ModuleType
 
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
-from onethrone.harness.systems import extra_options, pypi, queries
+from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import (
     UNCACHED,
@@ -54,6 +54,7 @@ from onethrone.harness.systems.nats import attach, on_host, release, tap, vote_f
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog, node_id
 from onethrone.harness.systems.nats.log_format import NatsFormat
 from onethrone.harness.systems.nats.settings import DATA, NatsSettings, nats_conf
+from onethrone.harness.systems.packages import pypi
 from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport
 from onethrone.harness.workloads import nats_session
 from onethrone.harness.workloads.interface import Connect

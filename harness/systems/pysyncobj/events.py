@@ -15,7 +15,7 @@ from typing import Literal
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     HostTime,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import pyz
-from onethrone.harness.systems import pypi
+from onethrone.harness.systems.packages import pypi
 
 PROJECT = "pysyncobj"
 SERVER = Path(__file__).with_name("server_on_host.py")

@@ -56,7 +56,7 @@ LIBC = ctypes.CDLL(None)
 
 
 def true_time_ns() -> int:
-    """CLOCK_MONOTONIC from the kernel itself, which no clock fault reaches (`nemesis.injector.vdso`)."""
+    """CLOCK_MONOTONIC from the kernel itself, which no clock fault reaches (`nemesis.injector.clock.vdso`)."""
     now = (ctypes.c_int64 * 2)()
     if os.uname().machine != "x86_64" or LIBC.syscall(SYS_CLOCK_GETTIME, time.CLOCK_MONOTONIC, now):
         return time.monotonic_ns()

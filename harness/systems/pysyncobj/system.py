@@ -25,7 +25,7 @@ from msgspec import Meta
 from onethrone.checker.schema import LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
-from onethrone.harness.systems import extra_options, pypi
+from onethrone.harness.systems import extra_options
 from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
     ClientSpec,
@@ -43,7 +43,8 @@ from onethrone.harness.systems.interface import (
     run_length_s,
 )
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
-from onethrone.harness.systems.program_cache import version_key
+from onethrone.harness.systems.packages import pypi
+from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
 from onethrone.harness.systems.timeouts import Timeout

@@ -22,7 +22,8 @@ The rules:
 2.  A short command is killed at its deadline, or when it prints more than OUTPUT_MAX bytes.  `timeout` enforces the
     deadline even if this program has died.
 3.  Faults reach this program and all that `start` has started, daemons too.  They spare what this program starts after
-    that, because it then has the mark of a helper (`nemesis.injector.process_tree`).  No daemon outlives the server.
+    that, because it then has the mark of a helper (`nemesis.injector.server.process_tree`).  No daemon outlives the
+    server.
 4.  A server is killed if its log exceeds LOG_MAX bytes.  The answers to polls count, too.
 5.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
     What is left for the host runs as root, who alone can enter the container.  The container may write to the

@@ -26,7 +26,7 @@ from typing import Annotated, TypedDict
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, signature_of
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,

@@ -23,7 +23,7 @@ The rules:
 9.  A line of `echoes` may be late.  It gives a state only in an excerpt that has had no other line about the state.
 10. A line of `misses` takes a follower's leader away, unless it is so new that the request may be older.
 
->>> from onethrone.harness.systems.log_layout import message
+>>> from onethrone.harness.systems.logs.log_layout import message
 >>> reader = built_in()["kraft"].reader("1")
 >>> line = "INFO Completed transition to Leader(localId=1, epoch=8, epochStartOffset=100) from CandidateState(...)"
 >>> [(report.role, report.epoch) for report in reader.read(Record(line, message(line)), HostTime())]
@@ -43,9 +43,9 @@ from typing import cast
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import toml
-from onethrone.harness.systems import log_formats
-from onethrone.harness.systems.log_formats import Record, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
+from onethrone.harness.systems.logs import log_formats
+from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,

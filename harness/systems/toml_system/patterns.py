@@ -40,7 +40,7 @@ from jmespath.functions import Functions
 from onethrone.checker import synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import toml
-from onethrone.harness.systems.log_formats import SymptomKind
+from onethrone.harness.systems.logs.log_formats import SymptomKind
 
 FIELDS = {
     "leads": ("epoch",),

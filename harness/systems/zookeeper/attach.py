@@ -12,7 +12,7 @@ from typing import Any
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
-from onethrone.harness.systems.log_parsing import UnreadableLog
+from onethrone.harness.systems.logs.log_parsing import UnreadableLog
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout

@@ -68,9 +68,9 @@ from typing import Any
 
 from onethrone.checker.quorums import Quorum
 from onethrone.harness.systems.interface import Ensemble
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import Record
-from onethrone.harness.systems.log_parsing import ErrorLimiter, sample_line, without_numbers
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Record
+from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, sample_line, without_numbers
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     HostTime,

@@ -20,8 +20,8 @@ from dataclasses import replace
 
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.vocabulary import ZAB
-from onethrone.harness.systems.log_formats import Record, ServerNames, Symptom, SymptomKind
-from onethrone.harness.systems.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, trouble_in
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
+from onethrone.harness.systems.logs.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, trouble_in
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
 from onethrone.harness.systems.zookeeper import log
 

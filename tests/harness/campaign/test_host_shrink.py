@@ -11,13 +11,13 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.harness.campaign import host_shrink
+from onethrone.harness.campaign.analysis.totals import TIME_UP, FollowUp, read_totals
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.follow_up import shrunk_folder
+from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature
-from onethrone.harness.campaign.plan import CampaignPlan, Shrink, from_document
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Shrink, from_document
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import TIME_UP, FollowUp, read_totals
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 

@@ -18,14 +18,16 @@ from hypothesis import strategies as st
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import coverage, host_run, journal, outcome, outcome_sum, results, totals
-from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.analysis import outcome_sum, results, totals
+from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.jobs import coverage, host_run, outcome
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, Target
-from onethrone.harness.campaign.totals import Totals, read_totals
+from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
 from tests.checker.story import Story, cut

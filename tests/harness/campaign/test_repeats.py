@@ -11,13 +11,14 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.harness.campaign import coverage, markdown, report
+from onethrone.harness.campaign.analysis.results import read as read_results
+from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
+from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.results import read as read_results
+from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.outputs import markdown, report
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import TIME_UP, read_totals
-from onethrone.harness.campaign.verdict import decide
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, first_run, judged
 from tests.support.paths import HISTORIES
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import HarnessError, HostError
-from onethrone.harness.campaign import host_check
+from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.planning import host_check
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import Totals
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign
 from tests.support.outputs import command
 

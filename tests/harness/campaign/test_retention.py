@@ -13,14 +13,15 @@ import pytest
 
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.summary import LongestTimes
-from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign import outcome_sum, report, results
-from onethrone.harness.campaign.coverage import Coverage, SlowElection
+from onethrone.harness.campaign.analysis import outcome_sum, results
+from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.coverage import Coverage, SlowElection
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outcome import JobOutcome, JobProblem
-from onethrone.harness.campaign.plan import PLAN, Retention
+from onethrone.harness.campaign.outputs import report
+from onethrone.harness.campaign.planning.plan import PLAN, Retention
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.campaign.totals import RunCounts, read_totals
 from tests.support.campaign_folders import PLAN_OF_ONE, failing, make_job
 
 RUN_BYTES = 100_000

@@ -17,8 +17,8 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.plan import load
-from onethrone.harness.campaign.totals import TIME_UP
+from onethrone.harness.campaign.analysis.totals import TIME_UP
+from onethrone.harness.campaign.planning.plan import load
 from onethrone.harness.cli.campaign import _create_folder
 from onethrone.harness.cli.commands import main
 from tests.support.campaigns import (

@@ -11,7 +11,7 @@ import pytest
 from onethrone import load
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.commands import main
-from onethrone.harness.report.ci_files import CiFiles
+from onethrone.harness.report.outputs.ci_files import CiFiles
 from tests.support.paths import HISTORIES
 
 GOOD, BAD = HISTORIES / "good-bounds-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"

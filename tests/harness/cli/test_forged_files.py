@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.campaign import report
+from onethrone.harness.campaign.outputs import report
 from onethrone.harness.cli.commands import main
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalog import Catalog, Query

@@ -20,7 +20,7 @@ from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import good

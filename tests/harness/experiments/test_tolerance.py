@@ -23,8 +23,8 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.report.changes.record import LeaderChange
-from onethrone.harness.runs import run_schedule
-from onethrone.harness.runs.run_schedule import UnsupportedFaults
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.run_schedule import UnsupportedFaults
 from onethrone.harness.series import process
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import Ended, Request, Series

@@ -11,15 +11,16 @@ import pytest
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import coverage, terminal
-from onethrone.harness.campaign import plan as plans
-from onethrone.harness.campaign import report as campaign_report
+from onethrone.harness.campaign.analysis.results import read as read_results
+from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
+from onethrone.harness.campaign.analysis.verdict import decide
+from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs.outcome import Limited
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.markdown import markdown
-from onethrone.harness.campaign.outcome import Limited
-from onethrone.harness.campaign.results import read as read_results
-from onethrone.harness.campaign.totals import RunCounts, read_totals
-from onethrone.harness.campaign.verdict import decide
+from onethrone.harness.campaign.outputs import report as campaign_report
+from onethrone.harness.campaign.outputs import terminal
+from onethrone.harness.campaign.outputs.markdown import markdown
+from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.experiments.failover import measurement, metrics, report

@@ -34,12 +34,12 @@ from onethrone.harness.importer.sources import open_sources
 from onethrone.harness.report.changes import incident
 from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.changes.incident_file import Gap, Incident
-from onethrone.harness.report.incident_words import gap_length
-from onethrone.harness.report.leader_changes import _of_group
+from onethrone.harness.report.elections.leader_changes import _of_group
+from onethrone.harness.report.incident.incident_words import gap_length
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import log_index
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from tests.harness.importer import recorded
 

@@ -13,9 +13,9 @@ import pytest
 
 from onethrone.harness.importer import guess
 from onethrone.harness.plan import written_schedule
-from onethrone.harness.report import incident_text
 from onethrone.harness.report.changes import incident
-from onethrone.harness.report.incident_words import notable_gap
+from onethrone.harness.report.incident import incident_text
+from onethrone.harness.report.incident.incident_words import notable_gap
 from tests.harness.importer.logs import import_paths
 from tests.support.paths import TESTS
 

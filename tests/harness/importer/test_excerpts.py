@@ -11,9 +11,9 @@ from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.importer import guess
 from onethrone.harness.report.changes.incident import of_history
 from onethrone.harness.report.changes.incident_file import Incident
-from onethrone.harness.report.incident_words import Wording
-from onethrone.harness.report.wall_clock import WallClock
-from onethrone.harness.systems.log_envelopes import parse_record
+from onethrone.harness.report.incident.incident_words import Wording
+from onethrone.harness.report.incident.wall_clock import WallClock
+from onethrone.harness.systems.logs.log_envelopes import parse_record
 from tests.harness.importer.logs import import_texts, zookeeper
 
 ZOOKEEPER = "[myid:1] - INFO  [main:QuorumPeer@1] - "

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.report.changes.incident import of_history
-from onethrone.harness.report.incident_text import render
+from onethrone.harness.report.incident.incident_text import render
 from tests.harness.importer.logs import etcd, import_texts, zookeeper
 from tests.support.paths import TESTS
 

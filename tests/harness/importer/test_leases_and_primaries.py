@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.report.changes.incident import of_history
 from onethrone.harness.report.changes.incident_file import Incident
-from onethrone.harness.report.incident_text import render
+from onethrone.harness.report.incident.incident_text import render
 from tests.harness.importer.logs import START, import_paths, import_texts
 from tests.support.paths import TESTS
 

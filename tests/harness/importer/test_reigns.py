@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.importer import guess
 from onethrone.harness.report.changes.incident import of_history
-from onethrone.harness.report.incident_text import render
+from onethrone.harness.report.incident.incident_text import render
 from tests.harness.importer.logs import import_texts
 
 A, B = "a1" * 8, "b2" * 8

@@ -13,7 +13,7 @@ import pytest
 import onethrone
 from onethrone.checker.history import read
 from onethrone.harness.plan import written_schedule
-from onethrone.harness.report.comparison import of_run
+from onethrone.harness.report.incident.comparison import of_run
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.incidents, pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(600)]

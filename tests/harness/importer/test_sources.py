@@ -17,7 +17,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.importer import log_text, source_file, sources
 from onethrone.harness.importer.sources import open_sources
-from onethrone.harness.systems.log_formats import Record
+from onethrone.harness.systems.logs.log_formats import Record
 
 TRACE = "java.io.EOFException\n\tat a.B.c(B.java:1)\n\tat a.B.d(B.java:2)\n"
 

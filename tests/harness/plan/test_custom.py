@@ -15,7 +15,7 @@ import pytest
 import onethrone
 from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan

@@ -8,7 +8,7 @@ from onethrone.harness.plan import generator
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import BoundsPlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import run_value, schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatorSettings

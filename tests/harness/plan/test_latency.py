@@ -12,7 +12,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.options import BoundsPlan, NemesisPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.scheduling import run_schedule
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone
 from tests.support.paths import ROOT
 

@@ -14,8 +14,9 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.options import BoundsPlan, Options
 from onethrone.harness.plan.schema import Plan, ensemble_of, settings_of, system_of
-from onethrone.harness.runs import releases, run_schedule
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.servers import releases
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import Fault

@@ -20,8 +20,8 @@ import tomli_w
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign import plan as campaigns
-from onethrone.harness.campaign.totals import read_totals
+from onethrone.harness.campaign.analysis.totals import read_totals
+from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import hints_of
@@ -384,7 +384,8 @@ from pathlib import Path
 from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.simulator.worker import make_processes
-from onethrone.harness.systems import pypi, registry
+from onethrone.harness.systems.packages import pypi
+from onethrone.harness.systems import registry
 
 child = ChildProcess(["command", "--help"], Path("."), 1.0)
 assert child._process.wait() == 0, Path("log").read_text()

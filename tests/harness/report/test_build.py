@@ -20,11 +20,11 @@ from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
-from onethrone.harness.report import history_lines, messages
 from onethrone.harness.report.build import build
 from onethrone.harness.report.changes.table import ROWS_MAX
 from onethrone.harness.report.columns import column
-from onethrone.harness.report.page import render, write_report
+from onethrone.harness.report.outputs.page import render, write_report
+from onethrone.harness.report.timeline import history_lines, messages
 from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault

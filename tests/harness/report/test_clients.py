@@ -16,7 +16,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.report import clients
 from onethrone.harness.report.build import build
 from onethrone.harness.report.clients import ClientRequests, RequestRow
-from onethrone.harness.report.page import render
+from onethrone.harness.report.outputs.page import render
 from tests.checker.story import Story
 from tests.harness.report.pages import expand
 from tests.support.browser import Open

@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.report import write_report
-from onethrone.harness.report.page import scripts
+from onethrone.harness.report.outputs.page import scripts
 from onethrone.harness.results import version
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings

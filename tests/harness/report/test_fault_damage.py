@@ -9,13 +9,13 @@ import pytest
 
 import onethrone
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.outcome import JobOutcome
-from onethrone.harness.campaign.totals import RunCounts
+from onethrone.harness.campaign.analysis.totals import RunCounts
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.cli.check import render
 from onethrone.harness.report.build import build
-from onethrone.harness.report.junit import run_junit
-from onethrone.harness.report.markdown import run_markdown
-from onethrone.harness.report.page import render as render_page
+from onethrone.harness.report.outputs.junit import run_junit
+from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.report.outputs.page import render as render_page
 from tests.support.paths import HISTORIES
 
 VALID = HISTORIES / "good-wiped-follower-forgets-its-epochs.jsonl"

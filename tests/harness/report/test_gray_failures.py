@@ -8,11 +8,11 @@ from xml.etree import ElementTree as ET
 import onethrone
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.outcome import JobOutcome
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.plan import file, schema
-from onethrone.harness.report.junit import run_junit
+from onethrone.harness.report.outputs.junit import run_junit
 from onethrone.harness.report.story import story_of
-from onethrone.harness.runs.run_schedule import run_op_value
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from tests.checker.gray_story import DEAF_LEADER, deafen, outage
 
 

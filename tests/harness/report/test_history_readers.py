@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign import coverage
+from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.cli.report import report
 from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.report.build import build

@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from onethrone.checker.verdict import check
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
-from onethrone.harness.report.markdown import run_markdown
+from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.story import cut

@@ -18,7 +18,7 @@ from onethrone.harness.report.build import _summary, build
 from onethrone.harness.report.columns import StringTable
 from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
 from onethrone.harness.report.narrative import describe_op
-from onethrone.harness.report.page import render
+from onethrone.harness.report.outputs.page import render
 from tests.checker.story import Story, cut
 from tests.support.stories import MS, S
 from tests.support.verdicts import verdict_with

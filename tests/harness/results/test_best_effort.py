@@ -17,7 +17,7 @@ from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 
 BROKEN = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
-REPORT = "onethrone.harness.report.page.build"
+REPORT = "onethrone.harness.report.outputs.page.build"
 ONE = "simulate --schedule RUN"
 
 

@@ -8,7 +8,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.harness.campaign import host_run, journal, report
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.jobs import host_run
+from onethrone.harness.campaign.outputs import report
 from onethrone.harness.results import version
 from tests.checker.story import SETTINGS, good
 from tests.support.campaign_folders import fake_campaign, make_job

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import host_check
-from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, hosts_of, with_consent
+from onethrone.harness.campaign.planning import host_check
+from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, hosts_of, with_consent
 from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan

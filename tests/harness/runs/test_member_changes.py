@@ -23,8 +23,8 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.member_polls import MemberPolls
-from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import Timing
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
@@ -39,8 +39,9 @@ HOSTS, SPARES = ("n1", "n2", "n3", "n4"), ("n4",)
 
 @pytest.fixture
 def brisk(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("member_changes.POLL_S", "member_changes.RETRY_S", "member_polls.PERIOD_S", "nemesis_driver.POLL_S"):
+    for name in ("member_changes.POLL_S", "member_changes.RETRY_S", "member_polls.PERIOD_S"):
         monkeypatch.setattr(f"onethrone.harness.runs.{name}", 0.002)
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.POLL_S", 0.002)
 
 
 class Servers:

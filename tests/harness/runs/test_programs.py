@@ -20,7 +20,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.systems.program_cache import UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from tests.support.lab_runs import assert_valid_unless_starved, doubts, latest_run, on_host, onethrone
 from tests.support.programs import CORRECT, TOY, USURPER, write_toy
 

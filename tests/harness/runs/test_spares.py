@@ -13,18 +13,18 @@ import onethrone
 from onethrone.checker.history import read
 from onethrone.checker.schema import Reconfigure
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import run_schedule
 from onethrone.harness.runs.cluster import Cluster, spec_with_services
 from onethrone.harness.runs.dry_run import dry_run
-from onethrone.harness.runs.moves import Moves
+from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Command, ServerSpec
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.limits import Limits, within

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign.coverage import Coverage, Histogram
-from onethrone.harness.campaign.report import write
+from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
+from onethrone.harness.campaign.outputs.report import write
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.series.record import Outcome
 from onethrone.harness.serve.server import serving

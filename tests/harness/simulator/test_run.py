@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.results import version
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
 from onethrone.harness.simulator.run import draw_schedule, run_value, simulate

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import ServerNames, Symptom
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames, Symptom
 from onethrone.harness.systems.reports import HostTime, ServerReport, StateReport
 
 Item = ServerReport | Symptom | ServerNames

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.cli import failover
 from onethrone.harness.cli.commands import main
 from onethrone.harness.plan import checks, system_option

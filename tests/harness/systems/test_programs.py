@@ -18,9 +18,10 @@ from onethrone.harness.cli.system import system as system_command
 from onethrone.harness.common import signals, user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
-from onethrone.harness.systems import conda, program_cache, pypi, registry
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
-from onethrone.harness.systems.program_cache import Contents, Platform, UnavailableProgram, cached
+from onethrone.harness.systems.packages import conda, program_cache, pypi
+from onethrone.harness.systems.packages.program_cache import Contents, Platform, UnavailableProgram, cached
 from onethrone.harness.systems.programs import fetched, releases_of
 from onethrone.harness.systems.toml_system import programs, schema
 from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.injector import data_files, watchdog
+from onethrone.nemesis.injector import watchdog
+from onethrone.nemesis.injector.disk import data_files
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.operations import Operations

@@ -345,5 +345,5 @@ def test_a_hundred_faults_add_no_thread_no_descriptor_and_no_process(one: Ensemb
 
 
 def test_the_injector_is_written_in_python_3_9() -> None:
-    for path in Path(onethrone.nemesis.injector.__file__).parent.glob("*.py"):
+    for path in Path(onethrone.nemesis.injector.__file__).parent.rglob("*.py"):
         ast.parse(path.read_text(encoding="utf-8"), str(path), feature_version=(3, 9))

@@ -30,6 +30,6 @@ if "run" in sys.orig_argv:
 
     process._execute = simulate_plan
 elif "campaign" in sys.orig_argv or "check" in sys.orig_argv:
-    from onethrone.harness.campaign import host_check
+    from onethrone.harness.campaign.planning import host_check
 
     host_check.check = lambda plan, log: {}

@@ -16,8 +16,8 @@ import pytest
 from onethrone import Cluster
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.systems import conda
-from onethrone.harness.systems.program_cache import Platform
+from onethrone.harness.systems.packages import conda
+from onethrone.harness.systems.packages.program_cache import Platform
 from tests.support import images
 from tests.support.images import Image, Registry
 from tests.support.lab_runs import assert_valid_unless_starved, latest_run, onethrone

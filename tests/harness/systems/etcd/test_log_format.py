@@ -8,8 +8,8 @@ import pytest
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.etcd.log import EtcdLog
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import ServerNames
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, ReportedError, UnreadableLine
 from tests.harness.systems.messages import names, read, states, symptoms
 

@@ -12,8 +12,8 @@ import platform
 import sys
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems import program_cache
 from onethrone.harness.systems.images import sources, workspace
+from onethrone.harness.systems.packages import program_cache
 
 
 def main(limits: str, *images: str) -> None:

@@ -15,7 +15,7 @@ from onethrone.harness.hosts.provision import linux
 from onethrone.harness.systems import container_on_host, containers, programs
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Command, ServerSpec
-from onethrone.harness.systems.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import Platform
 from tests.support.lab_runs import until
 
 DEADLINE_S = 60

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.systems import conda, programs, tools
+from onethrone.harness.systems import programs, tools
 from onethrone.harness.systems.images import config, reference
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.program_cache import UnavailableProgram
+from onethrone.harness.systems.packages import conda
+from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from tests.support.programs import add_conda_package
 
 DIGEST = "sha256:" + "ab" * 32

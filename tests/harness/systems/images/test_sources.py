@@ -17,7 +17,7 @@ import pytest
 
 from onethrone.harness.common import user_dirs
 from onethrone.harness.systems.images import config, sources, workspace
-from onethrone.harness.systems.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
 from tests.support import images
 from tests.support.images import PASSWORD, USER, Image, Registry
 from tests.support.sandbox import NEEDS_ROOT

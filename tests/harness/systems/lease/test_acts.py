@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history.op import Op, encode
-from onethrone.harness.runs.intake import BEFORE_STOP_NS, ReportOrder
+from onethrone.harness.runs.servers.intake import BEFORE_STOP_NS, ReportOrder
 from onethrone.harness.systems.lease import acts
 from onethrone.harness.systems.lease.acts_on_host import SECOND, WORDS, Contract, Dater, Event, Folder, plain
 from onethrone.harness.systems.reports import CandidateReport, ReportedError, UnreadableLine

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import system_of
-from onethrone.harness.runs import run_schedule
-from onethrone.nemesis.injector import processes
-from onethrone.nemesis.injector.processes import BRIEF_LIVES, RESTART_MAX_S, ServerProcess, check_definition
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.nemesis.injector.server import processes
+from onethrone.nemesis.injector.server.processes import BRIEF_LIVES, RESTART_MAX_S, ServerProcess, check_definition
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
-from onethrone.harness.runs.run_schedule import run_op_value
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Versioned
 from tests.support.toml_systems import load_system, refused

@@ -15,13 +15,14 @@ import pytest
 
 from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
-from onethrone.harness.systems import pypi, registry
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.nats import release, tap
 from onethrone.harness.systems.nats.log import NatsLog
 from onethrone.harness.systems.nats.settings import NatsSettings
 from onethrone.harness.systems.nats.system import Nats, host_modules
 from onethrone.harness.systems.nats.vote_files import VoteFiles
+from onethrone.harness.systems.packages import pypi
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     GroupCreated,

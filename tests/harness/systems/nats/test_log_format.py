@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from onethrone.harness.systems.log_formats import ServerNames
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import GroupCreated, ProcessStopped, StateReport
 from tests.harness.systems.messages import names, read, states, symptoms
 

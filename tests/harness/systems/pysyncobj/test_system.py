@@ -18,7 +18,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.systems import pypi
+from onethrone.harness.systems.packages import pypi
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
 from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings

@@ -17,7 +17,7 @@ from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.process_tree import ProcessTree
+from onethrone.nemesis.injector.server.process_tree import ProcessTree
 from tests.harness.systems.toml_system.on_host import USER, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS

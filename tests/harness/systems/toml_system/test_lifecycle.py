@@ -6,7 +6,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.runs import run_schedule
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
     ProcessStarted,

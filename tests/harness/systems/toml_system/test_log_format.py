@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import LogFormat, ServerNames, Symptom
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import LogFormat, ServerNames, Symptom
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,

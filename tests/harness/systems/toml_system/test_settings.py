@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.host_run import compact
+from onethrone.harness.campaign.jobs.host_run import compact
 from onethrone.harness.cli import main
 from onethrone.harness.plan import system_option, trust
 from onethrone.harness.plan.file import load, save

@@ -16,7 +16,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.harness.systems.log_parsing import signature_of
+from onethrone.harness.systems.logs.log_parsing import signature_of
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import NameIndex

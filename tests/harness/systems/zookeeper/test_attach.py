@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.log_parsing import UnreadableLog
+from onethrone.harness.systems.logs.log_parsing import UnreadableLog
 from onethrone.harness.systems.zookeeper.attach import configured
 
 ZOO_CFG = """

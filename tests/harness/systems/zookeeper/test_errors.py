@@ -8,7 +8,7 @@ from pathlib import Path
 import onethrone.checker.reported_errors
 from onethrone.harness.cli.check import render
 from onethrone.harness.report import write_report
-from onethrone.harness.systems.log_parsing import LENGTH_MAX, LINE_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
+from onethrone.harness.systems.logs.log_parsing import LENGTH_MAX, LINE_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
 from onethrone.harness.systems.reports import HostTime, ReportedError
 from onethrone.harness.systems.zookeeper.log import ErrorDetector
 from tests.checker.story import good

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.log_envelopes import parse_record
-from onethrone.harness.systems.log_formats import ServerNames
+from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import ReportedError, UnreadableLine
 from tests.harness.systems.messages import Item, names, read, states, symptoms
 from tests.harness.systems.zookeeper.log_lines import LEADER, LEARNER, PEER, Server, elected, phase, supported, vote

@@ -1,0 +1,398 @@
+"""A campaign's results by system: how each one fared, and its distinct failures.
+
+A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
+settings.  Its runs and those of its twin with faster timeouts are counted separately.
+They share their failures, which have a rate for each.
+
+The journal groups runs by their first violation.  One bug often breaks several promises in one run, in an order
+that varies.  So two groups of a system are one *failure* if the first violation of one also occurred in a run of the
+other:
+
+    g1  epoch-decreased, then two-leaders and lost-write     one failure, with a rate for each of the three
+    g2  two-leaders
+    g3  no-leader                                            another
+
+A rate stands only beside what it counts.  "Lost 35 of 164 writes" is about one run, so it never gets one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Severity
+from onethrone.checker.summary import Untestable
+from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
+from onethrone.harness.campaign.jobs.outcome import Failure
+from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
+from onethrone.harness.campaign.planning.preference import Growth
+from onethrone.harness.systems.notation import FILE
+
+_WORDS = ("invalid", "unknown", "expected", "valid")
+
+
+class Rate(NamedTuple):
+    """How many of a target's runs failed."""
+
+    failed: int
+    runs: int
+    speedup: float = 1
+
+    def __str__(self) -> str:
+        return f"{self.failed:,} of {quantity(self.runs, self.noun)}"
+
+    @property
+    def noun(self) -> str:
+        return "run" if self.speedup == 1 else "fast run"
+
+    @property
+    def phrase(self) -> str:
+        """The rate as it follows "failed in"."""
+        return f"its only {self.noun}" if self.failed == self.runs == 1 else str(self)
+
+
+def describe_rates(rates: Iterable[Rate]) -> str:
+    """Such as "2 of 3 runs and 40 of 812 fast runs"."""
+    return join_with_and([rate.phrase for rate in rates])
+
+
+class DamageRate(NamedTuple):
+    """How often a failure did one kind of damage."""
+
+    promise: str
+    code: str
+    title: str
+    """Such as "Committed values were lost"."""
+    rates: tuple[Rate, ...]
+    """One for each rate of the failure."""
+
+    def __str__(self) -> str:
+        rates = join_with_and([str(rate) for rate in self.rates])
+        return f"{self.title} in {rates}."
+
+    def among(self, failed: int) -> str:
+        """The sentence that follows one about `failed` failing runs."""
+        runs = sum(rate.failed for rate in self.rates)
+        share = "each" if runs == failed else f"{runs:,}"
+        of = "them" if len(self.rates) == 1 or runs == failed else f"those {failed:,}"
+        return f"{self.title}." if failed == 1 else f"{self.title} in {share} of {of}."
+
+
+class SystemFailure(NamedTuple):
+    """One way in which a system failed."""
+
+    targets: tuple[str, ...]
+    """A target, and then its faster twins."""
+    name: str
+    """What people call the system, as in `SystemResult`."""
+    expected: bool
+    groups: tuple[FailureGroup, ...]
+    rates: tuple[Rate, ...]
+    damage: tuple[DamageRate, ...]
+    """The worst first."""
+    first: Failure
+    worst: Failure
+    """The first run, and the first with the worst damage."""
+
+    @property
+    def bug(self) -> str:
+        return self.first.signature.bug
+
+    @property
+    def severity(self) -> Severity | None:
+        """None for a failure of a version without codes."""
+        return catalog.severity_of(_worst_code(self.worst))
+
+    @property
+    def rate(self) -> str:
+        return describe_rates(self.rates)
+
+    @property
+    def runs(self) -> int:
+        return sum(rate.failed for rate in self.rates)
+
+
+class SystemResult(NamedTuple):
+    """The runs of one target."""
+
+    target: str
+    name: str
+    """Such as "etcd 3.4.23".  It includes the planted bug, and the target if that tells two systems apart."""
+    bug: str
+    counts: RunCounts
+    word: str
+    """"valid", "invalid", "unknown", or "expected": it failed, as the plan expects."""
+    outcome: str
+    """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
+    untestable: Untestable
+    speedup: float
+    """What its timeouts are divided by."""
+    growth: Growth | None = None
+    """Of its coverage on hosts; None if no pair was counted."""
+    lacks_failover: bool = False
+    """Whether it would be valid, but none of the system's runs judged a failover, at any speed."""
+
+    @property
+    def rate(self) -> Rate:
+        return Rate(self.counts.invalid, self.counts.completed, self.speedup)
+
+    @property
+    def checked(self) -> str:
+        """For a valid system, the promises that held; empty if that was not recorded."""
+        runs, most = self.counts.checked, max(self.counts.checked.values(), default=0)
+        if self.word != "valid" or not most:
+            return ""
+        held = [
+            name if runs[name] == most else f"{name} (tested in {runs[name]:,} of {most:,} runs)"
+            for name in dict.fromkeys([*catalog.promises(), *runs])
+            if runs.get(name)
+        ]
+        return f"Held: {join_with_and(held)}."
+
+    @property
+    def facts(self) -> list[str]:
+        """Sentences that hold whatever its verdict: its remarks, its longest times, and its coverage."""
+        growth = self.growth.sentence if self.growth else ""
+        return [text for text in (self.counts.remarks, self.counts.longest.sentence, growth) if text]
+
+    @property
+    def checked_lease(self) -> bool:
+        """Whether its valid runs had a lease."""
+        return catalog.election_of(self.counts.checked) == THROUGH_LEASE
+
+    @property
+    def writes_unchecked(self) -> bool:
+        """Whether it is valid although no run looked for lost writes."""
+        return bool(self.checked) and not self.checked_lease and "durability" not in self.counts.checked
+
+    @property
+    def label(self) -> str:
+        """The name, and whether it was fast."""
+        return label(self.name, self.speedup)
+
+
+def label(name: str, speedup: float) -> str:
+    """What a system's row is called."""
+    return name if speedup == 1 else f"{name}, fast (timeouts / {speedup:g})"
+
+
+def damage(failure: Failure) -> list[str]:
+    """What a run broke, in sentences, worst first.  Without any, the title of its first violation."""
+    return failure.damage or [f"{_title(failure.signature.promise, failure.signature.code, failure)}."]
+
+
+def _title(promise: str, code: str, example: Failure) -> str:
+    """A type of violation, in the words of the system that had the `example`."""
+    words = example.words
+    unknown = f"your promise {promise} was broken" if code.startswith(PREFIX) else f"the promise {promise} broke"
+    own = {"epoch": words.epoch, "leader": words.leader, "leaders": words.leaders}
+    own["an epoch"] = f"{'an' if words.epoch[0] in 'aeiou' else 'a'} {words.epoch}"
+    title = re.sub(r"\b(an epoch|epoch|leaders?)\b", lambda word: own[word[0]], catalog.title_of(code)) or unknown
+    return f"{title[0].upper()}{title[1:]}"
+
+
+def speedups(plan: CampaignPlan) -> dict[str, float]:
+    """What each target's timeouts are divided by."""
+    return {target.name: target.speedup or 1 for target in plan.targets}
+
+
+def twins(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
+    """All targets, each together with its faster twins, which follow it."""
+    originals = {target.name: target.original for target in plan.targets}
+    same: dict[str, list[str]] = {}
+    for name in dict.fromkeys([*(target for target, _ in totals.by_target), *originals]):
+        same.setdefault(originals.get(name, name), []).append(name)
+    return [tuple(sorted(targets, key=original.__ne__)) for original, targets in same.items()]
+
+
+def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
+    """What people call each target's system.  Twins have the same name."""
+    planned = {
+        each.name: system_label(each.system) if each.system.endswith(FILE) else each.system_name
+        for each in plan.all_targets
+    }
+    bugs = {target.name: target.ensemble.bug for target in plan.all_targets} | totals.planted
+    labels = {}
+    for same in twins(plan, totals):
+        versions = [totals.systems[target] for target in same if target in totals.systems]
+        system, bug = max(versions, key=len, default=planned.get(same[0], same[0])), bugs.get(same[0])
+        labels[same] = f"{system} with the planted bug {bug}" if bug else system
+    uses = Counter(labels.values())
+    return {
+        target: name if uses[name] == 1 else f"{name} ({same[0]})" for same, name in labels.items() for target in same
+    }
+
+
+def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
+    """All distinct failures: unexpected ones first, real before planted, then by severity, then the most frequent."""
+    labels, expected, distinct = names(plan, totals), expecting(plan), []
+    completed = {
+        target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
+    }
+    for same in twins(plan, totals):
+        for groups in _related([group for group in totals.groups.values() if _notable(group, same)], same):
+            seen = {target: [(g, g.occurrences[target]) for g in groups if target in g.occurrences] for target in same}
+            rows = [(completed[target], seen[target]) for target in same if completed[target].runs]
+            rates = tuple(rate._replace(failed=sum(each.runs for _, each in of_row)) for rate, of_row in rows)
+            notable = [failure for group in groups for failure in _notable(group, same)]
+            worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
+            name, harm = labels[same[0]], _damage_rates(rows, worst)
+            distinct.append(SystemFailure(same, name, same[0] in expected, groups, rates, harm, notable[0], worst))
+    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.runs))
+
+
+_Seen = list[tuple[FailureGroup, Occurrences]]
+"""The runs of one target that belong to a failure, by group."""
+
+
+def _damage_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[DamageRate, ...]:
+    counted = [sum((_damage_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
+    kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.damage_rank(*k))
+    return tuple(
+        DamageRate(
+            *kind,
+            _title(*kind, worst),
+            tuple(rate._replace(failed=runs[kind]) for (rate, _), runs in zip(rows, counted, strict=True)),
+        )
+        for kind in kinds
+    )
+
+
+def _damage_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
+    """The number of runs by promise and code."""
+    signature = group.failure.signature
+    others = {(catalog.promise_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.damage.items()}
+    first = {(signature.promise, signature.code): seen.runs}
+    return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
+
+
+def results(
+    plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: bool
+) -> list[SystemResult]:
+    """A result for each target: the failed ones first, in the order of `distinct`, and twins together."""
+    labels, factors = names(plan, totals), speedups(plan)
+    ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
+    rows = []
+    for target, runs in counts(plan, totals).items():
+        bug, expected = totals.planted.get(target, ""), target in expecting(plan)
+        speedup = factors.get(target, 1)
+        if runs.invalid:
+            its_failures = [failure for failure in distinct if target in failure.targets]
+            word = "expected" if expected else "invalid"
+            outcome = _describe_failures(its_failures, Rate(runs.invalid, runs.completed, speedup))
+        elif runs.with_errors and plan.fail_on_reported_errors and not expected:
+            word, outcome = "invalid", f"Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+        elif doubt := _doubt(runs, bool(bug) or expected, target in ours and canary_missed):
+            word, outcome = "unknown", doubt
+        else:
+            word, outcome = "valid", "No promise was broken."
+        if runs.with_errors and word != "invalid":
+            outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
+        untestable = totals.untestable.get(target, Untestable())
+        growth = totals.pairs[target].growth()
+        rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup, growth))
+    rows = [_with_failovers(plan, row, rows) for row in rows]
+    return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
+
+
+def _with_failovers(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
+    """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
+    twins = [other.counts for other in rows if other.name == row.name]
+    if row.word != "valid" or not row.counts.valid or any(runs.valid > runs.without_failover for runs in twins):
+        return row
+    why = next(filter(None, (runs.why_no_failover for runs in twins)), "")
+    fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]
+    if why or any(plan.fault_sets.get(name) == () for name in fault_sets):
+        outcome = f"In all runs of {row.name}, {why or 'no failover was judged; give the campaign more time'}."
+        return row._replace(word="unknown", outcome=outcome, lacks_failover=True)
+    return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
+
+
+def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
+    def worst_of_twins(row: SystemResult) -> int:
+        return min(_WORDS.index(other.word) for other in rows if other.name == row.name)
+
+    return sorted(rows, key=lambda row: (worst_of_twins(row), order.index(row.name), row.speedup))
+
+
+def expecting(plan: CampaignPlan) -> frozenset[str]:
+    """The targets that expect a violation."""
+    return frozenset(target.name for target in plan.all_targets if target.expect == VIOLATION)
+
+
+def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
+    """By target.  A target without any run is there too."""
+    targets = [*(name for name, _ in totals.by_target), *(target.name for target in plan.targets)]
+    return {name: totals.of(name) for name in dict.fromkeys(targets)}
+
+
+def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
+    """The worst damage among the runs of one row, and how often they had it."""
+    here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
+    if not here:  # there are more groups than `GROUPS_MAX`
+        return "It broke a promise."
+    worst, runs = next((each, rate.failed) for each in here[0].damage for rate in each.rates if _is_of(rate, row))
+    often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
+    others = f" It failed in {quantity(len(here) - 1, 'other way')}, too." if len(here) > 1 else ""
+    return f"{worst.title}{often}.{others}"
+
+
+def _is_of(rate: Rate, row: Rate) -> bool:
+    return bool(rate.failed) and rate.speedup == row.speedup
+
+
+def _doubt(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
+    """Why a system that broke no promise is not valid; empty if it is."""
+    if not runs.completed:
+        return "No run was completed."
+    if runs.unknown:
+        harness = f" The harness failed in {runs.harness}." if runs.harness else ""
+        return f"{quantity(runs.unknown, 'run')} showed too little to tell.{harness}"
+    if runs.suspected.came_back:
+        return "A violation came back at your own settings, and counts there."
+    if runs.suspected.runs and not runs.suspected.repeated:
+        return "A violation has yet to be repeated at your own settings."
+    if should_fail:
+        return "It should have failed, and did not."
+    return "No promise was broken, but the planted test bug was missed too." if canary_missed else ""
+
+
+def _related(groups: list[FailureGroup], targets: Collection[str]) -> Iterator[tuple[FailureGroup, ...]]:
+    """The groups of each distinct failure, in their order."""
+    remaining = list(groups)
+    while remaining:
+        related = [remaining.pop(0)]
+        for member in related:  # it grows
+            linked = [group for group in remaining if _shows(member, group, targets) or _shows(group, member, targets)]
+            related += linked
+            remaining = [group for group in remaining if group not in linked]
+        yield tuple(group for group in groups if group in related)
+
+
+def _shows(group: FailureGroup, other: FailureGroup, targets: Collection[str]) -> bool:
+    """Whether a run of `group` had the first violation of `other`.  Without codes, the promise stands for it."""
+    first = other.failure.signature
+    return group.failure.signature.bug == first.bug and any(
+        first.code in failure.codes if failure.codes else first.promise in failure.also
+        for failure in _notable(group, targets)
+    )
+
+
+def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
+    return [failure for name, seen in group.occurrences.items() if name in targets for failure in seen.notable]
+
+
+def _worst_code(failure: Failure) -> str:
+    return failure.codes[0] if failure.codes else failure.signature.code
+
+
+def badness(failure: Failure) -> tuple[int, int]:
+    """A sort key: the worst first."""
+    code = _worst_code(failure)
+    return catalog.damage_rank(catalog.promise_of(code) or failure.signature.promise, code)

@@ -1,0 +1,86 @@
+"""The run that the name of a campaign's failure stands for, in every command that takes a run.
+
+    results/latest/failures/g1     that failure of that campaign, whether or not this folder exists
+    g1                             that failure of the latest campaign
+    results/latest                 a campaign's only failure
+
+A failure stands for a failing run of its smallest case, a confirmed one if there is any.  If nothing was shrunk, it
+stands for its first failing run.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.analysis.by_system import SystemFailure
+from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp
+from onethrone.harness.common import files
+from onethrone.harness.results.folder import FAILURES, is_campaign
+
+LISTED_MAX = 20
+
+
+def run_of(path: Path, all_results: Path) -> Path:
+    """The run of a campaign's folder, or of the name of a failure.  Raises UsageError."""
+    if is_campaign(path):
+        campaign, name = path, ""
+    elif path.parent.name == FAILURES:
+        campaign, name = path.parent.parent, path.name
+    else:
+        campaign, name = _latest_campaign(all_results, path.name), path.name
+    if not is_campaign(campaign):
+        remedy = f"`{name}` alone names that failure of the latest campaign."
+        raise UsageError("this is not a campaign's folder", where=str(campaign), remedy=remedy)
+    failures = results.read(campaign).verdict.failures
+    named = [failure for failure in failures if not name or name in (group.id for group in _own_groups(failure))]
+    if len(named) != 1:
+        raise _no_single_failure(campaign, name, failures)
+    if run := _run(campaign, named[0]):
+        return run
+    raise UsageError("no run of this failure was kept", where=str(path))
+
+
+def _latest_campaign(all_results: Path, name: str) -> Path:
+    """Raises UsageError.  `results/latest` may lead to a single run that came after it."""
+    links = [link for link in (all_results / "latest", *all_results.glob("*/latest")) if is_campaign(link)]
+    if not links:
+        remedy = f"Name the failure with its campaign, as in CAMPAIGN/{FAILURES}/{name}."
+        raise UsageError(f"there is no such file, and no campaign in {all_results}", where=name, remedy=remedy)
+    return links[0] if links[0].parent == all_results else max(links, key=lambda link: link.resolve().name)
+
+
+def _own_groups(failure: SystemFailure) -> list[FailureGroup]:
+    """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
+    return [group for group in failure.groups if group.target in failure.targets]
+
+
+def _run(campaign: Path, failure: SystemFailure) -> Path | None:
+    groups = _own_groups(failure)
+    shrinks = [msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp) for group in groups]
+    cases = [case for shrink in shrinks for case in shrink.cases]
+    cases.sort(key=lambda case: (not case.is_confirmed, len(case.faults)))
+    of_earlier_versions = [shrink.run or shrink.folder for shrink in shrinks if shrink.ok]
+    saved = [failure.first.folder, failure.worst.folder, *(folder for group in groups for folder in group.folders)]
+    names = [*(case.run for case in cases), *of_earlier_versions, *saved]
+    return next(filter(None, (files.below(campaign, name) for name in names)), None)
+
+
+def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailure]) -> UsageError:
+    if not failures:
+        remedy = f"Its runs are in {campaign / 'runs'}."
+        return UsageError("this campaign has no failure; give one of its runs", where=str(campaign), remedy=remedy)
+    problem = f"no failure {name}" if name else plural(len(failures), "failure")
+    lines = [f"this campaign has {problem}; give one of these:"]
+    for failure in failures[:LISTED_MAX]:
+        handle = next((f"{FAILURES}/{group.id}" for group in _own_groups(failure)), failure.first.folder)
+        lines.append(f"  {shlex.quote(str(campaign / handle))}  {failure.name}: {failure.damage[0]}")
+    if len(failures) > LISTED_MAX:
+        lines.append(f"  and {len(failures) - LISTED_MAX} more, in {campaign / 'report.html'}")
+    return UsageError("\n".join(lines), where=str(campaign))

@@ -1,0 +1,253 @@
+"""What only the jobs' outcomes know, added up: coverage, reported errors, problems, and a row for each run on hosts.
+
+Outcomes are expensive to read.  So each is added once, and the sum is cached in `.report/aggregate.json`.  A cache that
+cannot be read is rebuilt.  Every list has a limit, so the sum of a long night is no larger than that of a short one.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from onethrone.checker.reported_errors import ReportedError, describe_count
+from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.campaign.analysis.totals import CountedJob, RunCounts, Totals, read_totals
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
+from onethrone.harness.campaign.jobs.outcome import JobProblem
+from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
+from onethrone.harness.common import files
+from onethrone.harness.report.formatting import truncate
+
+CACHE = ".report/aggregate.json"
+ROWS_MAX = 300
+PROBLEMS_MAX = 50
+REPORTED_ERRORS_MAX = 200
+PERIODS_MAX = 1000
+SUMMARY_MAX = 400
+"""Maximum number of characters of a run's summary in its row."""
+VERDICTS = ("invalid", "unknown", "unconfirmed", "valid", "aborted")
+
+
+class HostRunRow(msgspec.Struct):
+    """A run on hosts."""
+
+    job: Job
+    at: UnixTime
+    word: str
+    """valid, invalid, unknown or aborted; or repeated: it was lost, and its repeat counts."""
+    seconds: Measure
+    epochs: Amount
+    faults: Amount
+    summary: str
+    folder: str
+    harness: str
+    reported_errors: Amount = 0
+    """Errors that its servers themselves reported."""
+
+
+class RunProblem(msgspec.Struct):
+    """Why a run is unknown, or what failed in the harness."""
+
+    id: str
+    target: str
+    why: str
+    seed: int
+    folder: str
+    log: str
+    at: UnixTime
+
+
+class ReportedErrorStats(msgspec.Struct):
+    """One kind of error that servers themselves reported."""
+
+    first: ReportedError
+    """Its first occurrence."""
+    target: str
+    run: str
+    """The folder of that run."""
+    count: Amount = 0
+    runs: Amount = 0
+
+    @property
+    def description(self) -> str:
+        return describe_count(self.count, self.first.signature)
+
+
+class SystemSum(msgspec.Struct):
+    """The sum of one target's outcomes."""
+
+    target: str
+    system: str = ""
+    """With its version."""
+    words: Vocabulary = ZAB
+    coverage: Coverage = msgspec.field(default_factory=Coverage)
+    """Of the runs without a planted bug."""
+    longest: dict[str, tuple[Measure, str]] = {}
+    """For each field of `LongestTimes`, that time and the folder of the first run on hosts that had it."""
+    period_s: Annotated[float, msgspec.Meta(ge=1, le=1e11)] = 1.0
+    periods: dict[Amount, dict[str, Amount]] = {}
+    """Number of a period since 1970 -> verdict -> number of runs that were counted then."""
+
+    def add_verdicts(self, at: float, counts: RunCounts) -> None:
+        """Periods become twice as long whenever there are too many."""
+        verdicts = {word: runs for word in VERDICTS if (runs := getattr(counts, word))}
+        add_counts(self.periods.setdefault(int(at / self.period_s), {}), verdicts)
+        while len(self.periods) > PERIODS_MAX:
+            shorter, self.periods, self.period_s = self.periods, {}, 2 * self.period_s
+            for number, runs in shorter.items():
+                add_counts(self.periods.setdefault(number // 2, {}), runs)
+
+
+class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
+    """The sum of the jobs' outcomes.  The cache of an earlier version has other fields, so it is rebuilt."""
+
+    jobs: Amount = 0
+    """Number of jobs that it includes."""
+    by_system: list[SystemSum] = []
+    rows: list[HostRunRow] = []
+    rows_left_out: Amount = 0
+    unknowns: list[RunProblem] = []
+    harness: list[RunProblem] = []
+    """The first ones, without those that their repeat has replaced."""
+    reported_errors: dict[str, ReportedErrorStats] = {}
+    """By target and signature."""
+
+    def of(self, target: str) -> SystemSum:
+        """The sum of a target.  An empty one is added if there is none."""
+        for system in self.by_system:
+            if system.target == target:
+                return system
+        self.by_system.append(SystemSum(target))
+        return self.by_system[-1]
+
+    def coverage(self) -> Coverage:
+        """Of all targets."""
+        total = Coverage()
+        for system in self.by_system:
+            total.add(system.coverage)
+        return total
+
+
+def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
+    """The sums of a campaign's journal, and of the outcomes of the jobs that it has counted.  Raises UsageError."""
+    aggregate = files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
+    cached, numbers = aggregate.jobs, itertools.count(1)
+
+    def add(counted: CountedJob) -> None:
+        if next(numbers) > cached:
+            aggregate.jobs += 1
+            _add(aggregate, campaign, counted.job, counted.runs, counted.at)
+
+    totals = read_totals(campaign, add)
+    _forget_removed_folders(aggregate, campaign)
+    with suppress(OSError):  # the folder may be read-only
+        _save(aggregate, campaign)
+    return totals, aggregate
+
+
+def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
+    """Retention removes runs, and the report must not link to them."""
+
+    def if_kept(path: str) -> str:
+        return path if os.path.exists(campaign / path) else ""
+
+    for row in aggregate.rows:
+        row.folder = if_kept(row.folder)
+    for error in aggregate.reported_errors.values():
+        error.run = if_kept(error.run)
+    for problem in (*aggregate.unknowns, *aggregate.harness):
+        problem.folder, problem.log = if_kept(problem.folder), if_kept(problem.log)
+
+
+def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float) -> None:
+    outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
+    _add_problems(aggregate, job, counts, outcome, at)
+    if not (job.canary or counts.repeat):
+        _add_to_system(aggregate, job, outcome)
+        _add_times(aggregate.of(job.target), counts, outcome.folder, at)
+        _add_reported_errors(aggregate, job, outcome)
+    if job.repeats and not counts.aborted:
+        _withdraw(aggregate, job.repeats)
+    _add_row(aggregate, job, counts, outcome, at)
+
+
+def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    unknowns = [] if job.canary else outcome.unknowns
+    failures = outcome.harness
+    if counts.harness and not failures:
+        failures = [
+            JobProblem(counts.repeat or counts.given_up or "its outcome cannot be read", job.seed, f"runs/{job.id}")
+        ]
+    for problems, new in ((aggregate.unknowns, unknowns), (aggregate.harness, failures)):
+        problems += [
+            RunProblem(job.id, job.target, p.why, p.seed, p.folder, p.log, at)
+            for p in new[: PROBLEMS_MAX - len(problems)]
+        ]
+
+
+def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
+    total = aggregate.of(job.target)
+    total.system = max(outcome.system, total.system, key=len)
+    if outcome.words != ZAB:
+        total.words = outcome.words
+    if not job.bug:
+        total.coverage.add(outcome.coverage)
+
+
+def _add_times(total: SystemSum, counts: RunCounts, folder: str, at: float) -> None:
+    total.add_verdicts(at, counts)
+    for name, time_s in msgspec.structs.asdict(counts.longest).items():
+        if time_s and time_s > total.longest.get(name, (0, ""))[0]:
+            total.longest[name] = time_s, folder
+
+
+def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
+    for error in outcome.reported_errors:
+        key = f"{job.target} {error.signature}"
+        if key in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
+            stats = aggregate.reported_errors.setdefault(key, ReportedErrorStats(error, job.target, outcome.folder))
+            stats.count += error.count
+            stats.runs += 1
+
+
+def _withdraw(aggregate: OutcomeSum, name: str) -> None:
+    """Remove a run that was repeated from the lists of problems."""
+    aggregate.unknowns = [problem for problem in aggregate.unknowns if problem.id != name]
+    aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
+    for row in aggregate.rows:
+        if row.job.id == name:
+            row.word = "repeated"
+
+
+def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    row = HostRunRow(
+        job,
+        at,
+        counts.word,
+        outcome.seconds,
+        outcome.coverage.epochs,
+        outcome.coverage.verified(),
+        truncate(outcome.summary, SUMMARY_MAX),
+        outcome.folder,
+        outcome.harness[0].why if outcome.harness else "",
+        sum(error.count for error in outcome.reported_errors),
+    )
+    aggregate.rows.append(row)
+    if len(aggregate.rows) > ROWS_MAX:  # the oldest of the most common sort goes, so that a rare one stays
+        sorts = [(row.job.target, row.word) for row in aggregate.rows]
+        del aggregate.rows[sorts.index(Counter(sorts).most_common(1)[0][0])]
+        aggregate.rows_left_out += 1
+
+
+def _save(aggregate: OutcomeSum, campaign: Path) -> None:
+    path = campaign / CACHE
+    if not path.parent.is_symlink():  # the folder may come from anybody
+        path.parent.mkdir(exist_ok=True)
+        files.write_atomically(path, msgspec.json.encode(aggregate))

@@ -1,0 +1,73 @@
+"""A campaign's results: one pass over its journal, of which every output is a view.
+
+    campaign.jsonl --> totals --> verdict --> failures      terminal, markdown, webhook, junit,
+                   `-> outcomes --> untested                summary_file, report, compare
+
+    results = read(folder)
+    print(results.verdict.sentence)
+
+The failing runs are expensive to read, so they are read when a view first asks for them.  A view only words and
+arranges: it reads no journal, and counts no runs.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, untested
+from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.failure_details import FailureDetails
+from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.analysis.totals import Totals
+from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.report.next_steps import KnownFinding
+
+
+@dataclass
+class CampaignResults:
+    """Everything that is known about a campaign, which may still be running."""
+
+    folder: Path
+    plan: plans.CampaignPlan
+    totals: Totals
+    outcomes: OutcomeSum
+
+    @cached_property
+    def verdict(self) -> CampaignVerdict:
+        return decide(self.plan, self.totals)
+
+    @cached_property
+    def gaps(self) -> list[untested.Gap]:
+        """What no run tested, and why."""
+        return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
+
+    def elections(self, system: SystemResult) -> int:
+        """The number of leaderships that were established in a system's runs without a planted bug."""
+        return self.outcomes.of(system.target).coverage.epochs
+
+    @cached_property
+    def failures(self) -> list[FailureDetails]:
+        """The details of each of the verdict's failures."""
+        return failure_details.details(self.folder, self.totals, self.verdict)
+
+    @cached_property
+    def known_errors(self) -> dict[str, KnownFinding]:
+        """By target: the known bug that its servers' errors resemble.  Only for targets that broke no promise."""
+        targets = {each.target for each in self.verdict.systems if each.counts.with_errors and not each.counts.invalid}
+        errors = self.outcomes.reported_errors.values() if targets else ()
+        runs = {error.run: error.target for error in errors if error.target in targets}
+        return failure_details.known_findings(self.folder, runs)
+
+    @property
+    def names(self) -> dict[str, str]:
+        """What people call each target's system."""
+        return {each.target: by_system.label(each.name, each.speedup) for each in self.verdict.systems}
+
+
+def read(folder: Path) -> CampaignResults:
+    """Read the campaign in this folder.  Raises UsageError."""
+    plan = plans.read(folder / plans.PLAN)
+    return CampaignResults(folder, plan, *outcome_sum.read(folder))

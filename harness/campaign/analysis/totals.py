@@ -1,0 +1,561 @@
+"""The journal, added up: what ran, what failed, and what is still pending.
+
+The canary's runs are not counted as runs, and its violations are not failures. `harness.campaign.analysis.verdict`
+turns the totals into a verdict.
+
+A lost run counts as unknown until its repeat is counted in its place.  A seed gets `ATTEMPTS_MAX` runs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, Literal, NamedTuple, Self
+
+import msgspec
+
+from onethrone.checker.summary import LongestTimes, Untestable
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.jobs.coverage import add_counts
+from onethrone.harness.campaign.jobs.fast_findings import Confirmations
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Tally
+from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
+from onethrone.harness.campaign.planning.preference import PairCounts
+from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
+from onethrone.harness.systems import registry
+
+GROUPS_MAX = 200
+"""Maximum number of distinct failures."""
+FOLDERS_MAX = 10
+ATTEMPTS_MAX = 3
+GAP_S = 120.0
+"""A longer gap in the journal means that no controller ran: a live one writes at least once a minute."""
+
+
+class RunCounts(Tally):
+    """The journal's record of a counted run, or a sum of such records."""
+
+    harness: RunsOfJob = 0
+    """Number of runs in which the harness failed."""
+    with_errors: RunsOfJob = msgspec.field(default=0, name="complained")
+    """Number of runs whose servers reported errors."""
+    new: list[Failure] = msgspec.field(default_factory=list)
+    """The first failure of each new group."""
+    saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
+    """Group -> folders of its saved runs."""
+    repeat: str = ""
+    """Why the run was lost, if it is to be repeated."""
+    given_up: str = ""
+    """Why it was lost, if that was its seed's last attempt."""
+    notable: list[Failure] = msgspec.field(default_factory=list)
+    """Failures that showed something new for their group and target: the first, or one with another code."""
+    system: str = ""
+    """Of a run on hosts, with its version."""
+    pairs: list[str] | None = None
+    """Of a run on hosts: those that it met (`PairCounts.worth_recording`).  None if they were not counted."""
+    codes: list[str] = msgspec.field(default_factory=list)
+    """Of a run that confirms a fast one: the codes of its violations."""
+
+    def add(self, other: Self) -> None:
+        self.harness += other.harness
+        self.with_errors += other.with_errors
+        super().add(other)
+
+
+class CountedJob(NamedTuple):
+    """A run, and the Unix time at which it was counted."""
+
+    at: float
+    job: Job
+    runs: RunCounts
+
+
+Shelf = tuple[str, ...]
+"""Runs that compete for room on the disk (`harness.campaign.retention`)."""
+PASSING: Shelf = ()
+
+
+class KeptRun(NamedTuple):
+    """A run on hosts whose folder is still on disk."""
+
+    target: str
+    shelf: Shelf
+    bytes: int
+
+
+def shelf_of(job: Job, runs: RunCounts) -> Shelf:
+    """The shelf of a run on hosts."""
+    if runs.valid and not job.canary:
+        return PASSING
+    cause = "canary" if job.canary else "lost" if runs.repeat else "harness" if runs.harness else runs.word
+    return job.target, cause, *runs.groups
+
+
+class Occurrences(msgspec.Struct):
+    """The runs of one target that belong to a failure group."""
+
+    runs: int = 0
+    notable: list[Failure] = []
+    """See `RunCounts.notable`; in the order in which they were counted."""
+    damage: dict[str, int] = {}
+    """Code of a violation -> number of these runs that had one."""
+
+
+class FailureGroup(msgspec.Struct):
+    """Failures of one signature."""
+
+    id: str
+    failure: Failure
+    """The first."""
+    target: str
+    servers: int
+    fault_set: str
+    at: float
+    """When it was counted, in seconds since 1970."""
+    runs: int = 0
+    folders: list[str] = []
+    """Some of its runs that are still on disk."""
+    follow_ups: dict[str, dict[str, Any]] = {}
+    """The results of replay and shrink: see `FollowUp`."""
+    worker: str = ""
+    """Where the first failure happened."""
+    occurrences: dict[str, Occurrences] = {}
+    """By target."""
+
+
+class PendingJob(msgspec.Struct):
+    """A job that is planned and not yet counted."""
+
+    job: Job
+    started: bool = False
+    exited: bool = False
+    code: int = 0
+    why: str = ""
+    losses: int = 0
+    """How often another machine took it, and sent no result."""
+
+
+class RepeatedRun(msgspec.Struct):
+    """A run that was lost, and what became of its repeat."""
+
+    job: Job
+    first: RunCounts
+    by: str = ""
+    word: str = ""
+    """The id and the verdict of the repeat; empty until it is counted."""
+
+    def __str__(self) -> str:
+        result = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
+        return f"{self.job.id} (seed {self.job.seed}) was lost: {self.first.repeat.rstrip('.')}; {result}"
+
+
+class LostRuns:
+    """The sum of all lost runs, whether they were repeated or not."""
+
+    def __init__(self) -> None:
+        self.causes: Counter[str] = Counter()
+        self.occasions = 0
+        """How often runs were lost.  Those that ran side by side count once: one suspension loses them all."""
+        self.given_up: list[tuple[Job, str]] = []
+        """The last attempt of each seed that was lost every time, and its cause."""
+        self._bystanders: set[str] = set()
+
+    def add(self, job: Job, runs: RunCounts, pending: Iterable[PendingJob]) -> None:
+        self.causes[runs.repeat or runs.given_up] += 1
+        if runs.given_up:
+            self.given_up.append((job, runs.given_up))
+        if job.id not in self._bystanders:
+            self.occasions += 1
+            self._bystanders = {other.job.id for other in pending if other.started}
+
+
+class CanaryStats(msgspec.Struct):
+    """The canary's results."""
+
+    runs: int = 0
+    detected: int = 0
+    harness: int = 0
+    """Runs in which the harness failed; they are not among `runs`."""
+    failing: int = 0
+    """Those of `harness` since the canary was last detected."""
+    since: int = 0
+    """Ordinary runs since the canary was last detected."""
+
+    def add(self, runs: RunCounts) -> None:
+        """Count a job of the canary."""
+        self.harness += runs.harness
+        self.runs += runs.completed - runs.harness
+        self.detected += runs.invalid
+        self.failing = 0 if runs.invalid else self.failing + runs.harness
+        self.since = 0 if runs.invalid else self.since
+
+
+class WorkerStats(msgspec.Struct):
+    """The results of one worker."""
+
+    judged: int = 0
+    """Runs with a verdict, except the canary's, aborted ones, and those in which the harness failed."""
+    harness: int = 0
+
+
+Status = Literal["shrunk", "not-smaller", "not-reproduced", "out-of-time", "covered", "off", "failed"]
+
+
+class FollowUp(msgspec.Struct):
+    """The result of a replay or a shrink.  The fields from `status` to `bytes` are for a shrink on hosts."""
+
+    ok: bool
+    message: str = msgspec.field(default="", name="words")
+    narrative: str = msgspec.field(default="", name="story")
+    folder: str = ""
+    test: str = ""
+    faults: Amount = 0
+    faults_before: Amount = 0
+    servers: Amount = 0
+    status: Status | None = None
+    promise: str = ""
+    reruns: Amount = 0
+    reproduced: Amount = 0
+    """Runs of the failing schedule, and those of them that broke the promise again."""
+    case_runs: Amount = 0
+    case_failures: Amount = 0
+    """The same for the smallest case."""
+    run: str = ""
+    """The folder of a failing run of the smallest case."""
+    source: journal.RelativePath = ""
+    """The folder of the run that was shrunk."""
+    covered_by: str = ""
+    """The group that was shrunk in its place."""
+    complete: bool = False
+    """Whether the search finished."""
+    attempts: Amount = 0
+    runs: Amount = 0
+    took_s: Measure = 0.0
+    bytes: Amount = 0
+    """These four are sums over all attempts."""
+    cases: list[Case] = []
+    """The smallest case of each broken promise, the worst promise first.  Their paths start at the campaign.
+
+    A simulated shrink has one.
+    """
+
+
+class _EntryFields(msgspec.Struct):
+    """The types of an entry's fields, except for `job` and `runs`."""
+
+    at: UnixTime
+    what: str
+    id: str = ""
+    code: int = 0
+    why: str = ""
+    bytes: Measure = 0
+    rss_mb: Measure = 0
+    untestable: dict[str, Untestable] = {}
+    drawable: dict[str, dict[str, list[str]]] = {}
+    kinds: dict[str, list[str]] = {}
+    result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
+
+
+class JournalError(ValueError):
+    """An entry that cannot follow those before it; the message says why."""
+
+
+class Totals:
+    """The sums of a journal.  Feed it every entry, in order."""
+
+    no_room = ""
+    """Why no job starts at present, if the disk has no room."""
+    no_room_s = 0.0
+    """Total time that sessions waited for room.  It is not part of `active_s`."""
+
+    def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
+        """`on_count` receives each run, for a reader that needs more than their sums."""
+        self._on_count = on_count
+        self.by_target: dict[tuple[str, str], RunCounts] = {}
+        """By target and fault set.  Every other sum of runs is made of these (`of`)."""
+        self.planted: dict[str, str] = {}
+        """Target -> the bug that its runs had."""
+        self.systems: dict[str, str] = {}
+        """Target -> the system of its latest run on hosts, with its version."""
+        self.untestable: dict[str, Untestable] = {}
+        """Target -> what its runs on hosts cannot test."""
+        self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
+        """By target."""
+        self.kinds: dict[str, list[str]] = {}
+        """Target -> the kinds of fault that its runs on hosts draw from."""
+        self.canary = CanaryStats()
+        self.workers: dict[str, WorkerStats] = {}
+        self.groups: dict[str, FailureGroup] = {}
+        self.pending: dict[str, PendingJob] = {}
+        self.repeats: dict[str, RepeatedRun] = {}
+        """By the id of the run that needed one."""
+        self.lost = LostRuns()
+        self.confirmations = Confirmations()
+        self.aborted: dict[str, Job] = {}
+        """By id, the aborted runs on hosts that have not been planned again."""
+        self.assigned: dict[str, int] = {}
+        """Worker -> number of combinations assigned to it."""
+        self.planned = 0
+        """Number of planned runs."""
+        self.sizes: dict[str, set[int]] = {}
+        """By target, the numbers of servers in its completed runs."""
+        self.kept: dict[str, KeptRun] = {}
+        """By job id, in the order in which they were counted."""
+        self.kept_bytes = 0
+        """Size of everything that is still on disk."""
+        self.largest_bytes = 0
+        """The most that one run left."""
+        self.active_s = 0.0
+        """Total length of all sessions."""
+        self.started_at = 0.0
+        self.last_at = 0.0
+        self.stop_reason: str | None = None
+        """Why the last session ended; None if it is running, or was killed."""
+        self.sessions = 0
+        self.announced = False
+        """The webhook was called for the first failure, or tried to be."""
+        self.rss_mb = 0.0
+        """The controller's peak memory."""
+
+    def feed(self, entry: dict[str, Any]) -> None:
+        """Add one entry.  Raises JournalError."""
+        at, kind = float(entry["at"]), entry["what"]
+        if kind == "session":
+            self.sessions += 1
+            self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
+            self.kinds = entry.get("kinds", {})
+            for target, by_fault_set in entry.get("drawable", {}).items():
+                self.pairs[target].by_fault_set = by_fault_set
+            self.stop_reason, self.no_room = None, ""
+            self.started_at = self.started_at or at
+        elif self.stop_reason is None and self.no_room:
+            self.no_room_s += max(0.0, at - self.last_at)
+        elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
+            self.active_s += at - self.last_at
+        self.last_at = at
+        if kind == "alive":
+            self.rss_mb = max(self.rss_mb, entry["rss_mb"])
+        elif kind == "disk":
+            self.no_room = entry["why"]
+        elif kind == "announce":
+            self.announced = True
+        elif kind == "over":
+            self.stop_reason = entry["why"]
+        else:
+            self._feed_job(kind, entry, at)
+
+    def _feed_job(self, kind: str, entry: dict[str, Any], at: float) -> None:
+        if kind == "plan":
+            self._plan(job_of(entry))
+        elif kind == "begin":
+            self._pending_job(entry).started = True
+        elif kind == "lost":
+            self._pending_job(entry).losses += 1
+        elif kind == "end":
+            pending = self._pending_job(entry)
+            pending.exited, pending.code, pending.why = True, entry["code"], entry["why"]
+        elif kind == "count":
+            job = self._pending_job(entry).job
+            del self.pending[job.id]
+            if job.is_run:
+                runs = msgspec.convert(entry["runs"], RunCounts)
+                self._count(job, runs, at)
+                self._on_count(CountedJob(at, job, runs))
+            elif job.kind == journal.OLD_BATCH:
+                self._count_old_batch(job, msgspec.convert(entry["runs"], RunCounts), at)
+            elif group := self.group(job.group):
+                self.kept_bytes += entry["said"].get("bytes", 0) - group.follow_ups.get(job.kind, {}).get("bytes", 0)
+                group.follow_ups[job.kind] = entry["said"]
+        elif kind == "thin":
+            self._remove(entry["id"], entry["bytes"])
+
+    def _remove(self, name: str, freed_bytes: int) -> None:
+        """Forget the folder of a run.  Raises JournalError."""
+        if name not in self.kept:
+            raise JournalError(f"no entry before it counted {name} as a run that is kept")
+        for group in filter(None, map(self.groups.get, self.kept.pop(name).shelf)):
+            group.folders = [folder for folder in group.folders if not folder.startswith(f"runs/{name}/")]
+        self.kept_bytes -= freed_bytes
+
+    def _pending_job(self, entry: dict[str, Any]) -> PendingJob:
+        """The job that an entry is about.  Raises JournalError."""
+        name = entry["id"]
+        if name not in self.pending:
+            raise JournalError(f"no entry before it planned {name}, or {name} was counted already")
+        return self.pending[name]
+
+    def _plan(self, job: Job) -> None:
+        self.pending[job.id] = PendingJob(job)
+        if job.is_run:
+            self.planned += 1
+            self.aborted.pop(job.replaces, None)
+            if not (job.canary or job.is_repeat or job.replaces):
+                self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
+                self.pairs[job.target].plan(job.prefer)
+
+    def _count(self, job: Job, runs: RunCounts, at: float) -> None:
+        self.largest_bytes = max(self.largest_bytes, runs.bytes)
+        self.kept_bytes += runs.bytes
+        if runs.bytes:
+            self.kept[job.id] = KeptRun(job.target, shelf_of(job, runs), runs.bytes)
+        canary = self.canary if registry.is_simulated(job.system) else CanaryStats()
+        worker = self.workers.setdefault(job.worker, WorkerStats())
+        worker.harness += runs.harness
+        if job.canary:
+            canary.add(runs)
+            return
+        worker.judged += max(0, runs.completed - runs.harness)
+        canary.since += runs.runs
+        if job.bug:
+            self.planted[job.target] = job.bug
+        if runs.system:  # a short run may lack the version
+            self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
+        self.by_target.setdefault((job.target, job.fault_set), RunCounts()).add(runs)
+        if runs.pairs is not None:
+            self.pairs[job.target].count(runs.pairs)
+        self._count_repeats(job, runs)
+        self._count_failures(job, runs, at)
+        if runs.completed > runs.harness:
+            self.sizes.setdefault(job.target, set()).add(job.servers)
+        self._count_suspected(job, runs)
+
+    def _count_old_batch(self, job: Job, runs: RunCounts, at: float) -> None:
+        """Its verdicts count, so that no failure is lost.  Its times and its canary say nothing about hosts."""
+        if not job.canary:
+            self._count(job, msgspec.structs.replace(runs, seconds=0.0, longest=LongestTimes()), at)
+
+    def _count_repeats(self, job: Job, runs: RunCounts) -> None:
+        if runs.repeat or runs.given_up:
+            self.lost.add(job, runs, self.pending.values())
+        if runs.repeat:
+            self.repeats[job.id] = RepeatedRun(job, runs)
+        if job.repeats and not runs.aborted:
+            self._replace(job, runs)
+        elif runs.aborted and not job.is_repeat:
+            self.aborted[job.id] = job
+
+    def _count_suspected(self, job: Job, runs: RunCounts) -> None:
+        self.confirmations.note(job, runs.suspected)
+        if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
+            fast, result = self.confirmations.settle(job.confirms, runs.codes)
+            if not runs.unknown:
+                self.by_target[fast.target, fast.fault_set].suspected += result
+
+    def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
+        for failure in runs.new:
+            if len(self.groups) < GROUPS_MAX:
+                self.groups[failure.signature.key] = FailureGroup(
+                    f"g{len(self.groups) + 1}", failure, job.target, job.servers, job.fault_set, at, worker=job.worker
+                )
+        for key, count in runs.groups.items():
+            if group := self.groups.get(key):
+                folders = runs.saved.get(key, [])
+                group.runs += count
+                group.folders += folders[: FOLDERS_MAX - len(group.folders)]
+                seen = group.occurrences.setdefault(job.target, Occurrences())
+                seen.runs += count
+                add_counts(seen.damage, runs.damage.get(key, {}))
+                seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
+                if not seen.notable:
+                    raise JournalError(f"no entry describes the failure that {job.id} counts")
+
+    def record_of(self, job: Job, outcome: JobOutcome) -> RunCounts:
+        """What the journal has to record of a job that is counted next."""
+        runs = RunCounts(**{name: getattr(outcome, name) for name in Tally.__struct_fields__})
+        runs.harness, runs.with_errors = len(outcome.harness), int(bool(outcome.reported_errors))
+        if job.canary:
+            return runs
+        if outcome.lost:
+            cause = [*outcome.harness, *outcome.unknowns][0].why
+            runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
+        runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        if outcome.coverage.faults:
+            runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
+        runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
+        for failure in outcome.failures:
+            key = failure.signature.key
+            if key not in self.groups and key not in {new.signature.key for new in runs.new}:
+                runs.new.append(failure)
+            if failure.folder:
+                runs.saved.setdefault(key, []).append(failure.folder)
+        return runs
+
+    def _notable(self, job: Job, failures: Iterable[Failure]) -> list[Failure]:
+        """Those failures of a job that belong in `RunCounts.notable`.  An unsaved one must not hide a saved one."""
+        known = {
+            (key, code, bool(failure.folder))
+            for key, group in self.groups.items()
+            for failure in group.occurrences.get(job.target, Occurrences()).notable
+            for code in ("", *failure.codes)
+        }
+        notable = []
+        for failure in failures:
+            shows = {(failure.signature.key, code, bool(failure.folder)) for code in ("", *failure.codes)}
+            if shows - known:
+                known |= shows
+                notable.append(failure)
+        return notable
+
+    def _replace(self, job: Job, runs: RunCounts) -> None:
+        """Count a repeat instead of the run that it repeats.  Raises JournalError."""
+        repeat = self.repeats.get(job.repeats)
+        if repeat is None or repeat.word:
+            raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
+        repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
+        counts = self.by_target[repeat.job.target, repeat.job.fault_set]
+        counts.unknown -= repeat.first.unknown
+        counts.harness -= repeat.first.harness
+
+    @property
+    def overall(self) -> RunCounts:
+        """The sum of all runs."""
+        return self.of()
+
+    def of(self, target: str | None = None) -> RunCounts:
+        """The sum of the runs of this target.  None stands for all."""
+        total = RunCounts()
+        for (its_target, _), runs in self.by_target.items():
+            if target in (None, its_target):
+                total.add(runs)
+        return total
+
+    def has_pending(self, group: FailureGroup) -> bool:
+        """Whether a follow-up of this group is waiting or in progress."""
+        return any(pending.job.group == group.id for pending in self.pending.values())
+
+    def group(self, name: str) -> FailureGroup | None:
+        return next((group for group in self.groups.values() if group.id == name), None)
+
+
+TIME_UP = "the time is up"
+
+
+def quantity(count: int, one: str, many: str = "") -> str:
+    """1 run, 2,800 runs."""
+    noun = one if count == 1 else many or f"{one}s"
+    return f"{count:,} {noun}"
+
+
+def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _: None) -> Totals:
+    """Add up the journal in a campaign's folder.  Raises UsageError that names the first inconsistent line."""
+    totals = Totals(on_count)
+    line = 0
+    try:
+        for line, entry in enumerate(journal.read(folder), 1):  # noqa: B007
+            msgspec.convert(entry, _EntryFields)
+            if entry["what"] == "session" and "kinds" not in entry:
+                remedy = "Start a new one. `onethrone check` still reads each of its runs."
+                raise UsageError("this campaign is from a version before 0.4", where=str(folder), remedy=remedy)
+            totals.feed(entry)
+    except (KeyError, ValueError, TypeError, OverflowError) as error:
+        what = f"this entry cannot follow those before it: {_why(error)}"
+        raise UsageError(what, where=f"{folder / journal.FILE}:{line}", remedy=journal.REMEDY) from None
+    return totals
+
+
+def _why(error: Exception) -> str:
+    if isinstance(error, KeyError):
+        return f"it has no {error.args[0]!r}"
+    return str(error) if isinstance(error, JournalError) else "one of its fields has the wrong type"

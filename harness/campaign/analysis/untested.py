@@ -1,0 +1,147 @@
+"""What a campaign did not test, and why.  A green night is worth only what is not on this list.
+
+    faults      that the hosts or the system cannot do; that no run drew; that never took effect; that the plan lacks
+    promises    that cannot be judged; that no run put to the test
+    runs        sizes, fault sets and timeouts that got no run
+
+A target and its faster twin count together.  What holds for every system is said once:
+
+    etcd 3.4.23    the promises votes and stored: etcd does not log the data that it needs
+    All systems    the faults wipe and restore: not in the plan's fault sets
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from onethrone.checker import catalog
+from onethrone.checker.plural import join_with_and
+from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.analysis.totals import Totals
+from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
+from onethrone.nemesis.faults import KINDS, default_kinds
+
+ALL = "All systems"
+TOO_SHORT = "the campaign is too short for such runs"
+_NO_RUN = "no run was completed"
+
+Subject = Literal["fault", "promise", "size", "fault set", "timeouts", "everything"]
+
+
+class Gap(NamedTuple):
+    """Things of one sort that were not tested, for one reason."""
+
+    system: str
+    """Its label, or `ALL`."""
+    subject: Subject
+    names: tuple[str, ...]
+    why: str
+
+    @property
+    def what(self) -> str:
+        """Such as "the faults delay and reorder"."""
+        names = join_with_and(list(self.names))
+        own = {"size": f"clusters of {names}", "timeouts": f"{names} timeouts", "everything": "everything"}
+        return own.get(self.subject) or f"the {self.subject}{'s' if len(self.names) > 1 else ''} {names}"
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[Gap]:
+    """The gaps of each system in the order of the verdict, and then those that all have."""
+    targets = {target.name: target for target in plan.targets}
+    twins: dict[str, list[SystemResult]] = {}
+    for row in verdict.systems:
+        if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
+            twins.setdefault(row.name, []).append(row)
+    untested = {
+        system: list(_of_system(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
+        for system, rows in twins.items()
+    }
+    first = next(iter(untested.values()), [])
+    common = [item for item in first if len(untested) > 1 and all(item in items for items in untested.values())]
+    own = (_grouped(system, (item for item in items if item not in common)) for system, items in untested.items())
+    return [gap for of_system in (*own, _grouped(ALL, common)) for gap in of_system]
+
+
+def by_label(all_gaps: Iterable[Gap]) -> dict[str, list[Gap]]:
+    """The gaps of each system."""
+    of_system: dict[str, list[Gap]] = {}
+    for gap in all_gaps:
+        of_system.setdefault(gap.system, []).append(gap)
+    return of_system
+
+
+_Item = tuple[Subject, str, str]
+"""The subject, its name, and why it was not tested."""
+
+
+def _grouped(system: str, items: Iterable[_Item]) -> list[Gap]:
+    names: dict[tuple[Subject, str], list[str]] = {}
+    for subject, name, why in items:
+        names.setdefault((subject, why), []).append(name)
+    return [Gap(system, subject, tuple(filter(None, same)), why) for (subject, why), same in names.items()]
+
+
+def _of_system(
+    plan: CampaignPlan,
+    target: Target,
+    rows: Sequence[SystemResult],
+    totals: Totals,
+    outcomes: OutcomeSum,
+    verdict: CampaignVerdict,
+) -> Iterator[_Item]:
+    untestable, covered = rows[0].untestable, Coverage()
+    for row in rows:
+        covered.add(outcomes.of(row.target).coverage)
+    has_runs = any(row.counts.completed for row in rows)
+    if has_runs:
+        yield from _runs(plan, target, rows, totals)
+    else:
+        yield "everything", "", _NO_RUN
+    yield from (("fault", kind, why) for kind, why in untestable.faults.items())
+    fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
+    planned = totals.kinds.get(target.name) or set().union(*fault_sets)
+    yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
+    yield from (("promise", name, why) for name, why in untestable.promises.items())
+    if tested := _tested(rows, verdict):
+        for name in catalog.promises_of(catalog.election_of(tested)):
+            if name not in tested and name not in untestable.promises:
+                yield "promise", name, "never put to the test"
+
+
+def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
+    yield from (
+        ("timeouts", "your own" if row.speedup == 1 else "fast", _NO_RUN) for row in rows if not row.counts.completed
+    )
+    if all(row.speedup > 1 for row in rows):
+        yield "timeouts", "your own", TOO_SHORT if target.twin_of else "not in the plan"
+    ran = {size for row in rows for size in totals.sizes.get(row.target, ())}
+    fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
+    for size in sorted(set(target.servers) - ran):
+        yield "size", str(size), _NO_RUN if size in fitting else "there are too few hosts"
+    for name in plans.fault_sets_of(plan, target):
+        counts = [totals.by_target.get((row.target, name)) for row in rows]
+        if not any(runs and runs.completed for runs in counts):
+            yield "fault set", name, _NO_RUN
+
+
+def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
+    missing = [kind for kind in KINDS if kind not in covered.faults]
+    yield from (("fault", kind, "never took effect") for kind in missing if kind in covered.refused)
+    missing = [kind for kind in missing if kind not in covered.refused]
+    yield from (("fault", kind, "never drawn") for kind in missing if kind in planned)
+    yield from (("fault", kind, "not in the plan's fault sets") for kind in missing if kind not in planned)
+
+
+def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
+    """The promises that held or broke in some run.  Empty if none held."""
+    held = {name for row in rows for name in row.counts.checked}
+    failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
+    return held and held | {damage.promise for failure in failures for damage in failure.damage}

@@ -1,0 +1,249 @@
+"""The verdict on a campaign, which the exit code, the terminal and every output file show.
+
+Invalid beats unknown beats valid.
+
+*   *Invalid*: a run broke a promise, in a target that expects no violation. With `fail_on_reported_errors`, also a run
+    whose servers reported errors.
+*   *Unknown*: nothing ran; a run is unknown; many runs were lost; a worker or a target completed no run; the
+    canary was not detected; a target that plants a bug, or expects a violation, showed
+    none; the harness has failed in the canary's runs since it was last detected; or the campaign stopped early.
+    So is a campaign with the default faults in which no run of some system judged a failover.
+*   *Valid*: none of these.
+
+A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
+make the campaign invalid, and their absence makes it unknown.
+
+Aborted runs do not affect the verdict, unless they broke a promise. A lost run counts as unknown until its repeat
+replaces it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from onethrone.checker.catalog import rank
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Valid, format_duration
+from onethrone.checker.summary import Summary, append_sentences
+from onethrone.harness.campaign.analysis import by_system
+from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
+from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
+from onethrone.harness.campaign.planning.plan import CampaignPlan
+from onethrone.harness.common import exit_codes
+
+_ERRORS_FAIL = "The plan counts these as failures."
+NAMED_MAX = 4
+"""Maximum number of systems that a sentence names."""
+LOST_SHARE_MAX, LOST_OCCASIONS_MAX = 0.2, 2
+"""Beyond both, losses are no longer bad luck.  They may have a cause in the system, and hide what it would show."""
+
+
+@dataclass(frozen=True)
+class CampaignVerdict:
+    """The result of a campaign."""
+
+    valid: Valid
+    summary: Summary
+    doubts: tuple[str, ...]
+    """Why the verdict is unknown, or would be if nothing were broken."""
+    canary_missed: bool
+    """Whether the canary was not detected, so that real bugs may be missed."""
+    harness_failed: int
+    """Runs that failed in the harness, the canary's among them."""
+    groups: tuple[FailureGroup, ...]
+    """Groups of failing runs: unexpected ones first, then violations of safety, then the most frequent."""
+    systems: tuple[SystemResult, ...]
+    """Each system, the failed ones first."""
+    failures: tuple[SystemFailure, ...]
+    """Distinct failures, the worst first."""
+    expected: frozenset[str]
+    """Targets that expect a violation."""
+    fail_on_reported_errors: bool = False
+    """Whether errors that servers themselves reported are failures."""
+
+    @property
+    def sentence(self) -> str:
+        """The verdict in one line."""
+        return self.summary.text
+
+    @property
+    def word(self) -> str:
+        return {True: "valid", False: "invalid", "unknown": "unknown"}[self.valid]
+
+    @property
+    def exit_code(self) -> int:
+        return exit_codes.of(self.valid)
+
+
+def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
+    """The verdict on the journal so far."""
+    expected = by_system.expecting(plan)
+    canary_missed = _canary_missed(plan, totals)
+    failures = by_system.failures(plan, totals)
+    systems = by_system.results(plan, totals, failures, canary_missed)
+    doubts = tuple(_doubts(plan, totals, systems, canary_missed))
+    valid: Valid = False if any(system.word == "invalid" for system in systems) else "unknown" if doubts else True
+    groups = sorted(
+        totals.groups.values(),
+        key=lambda group: (
+            group.target in expected,
+            bool(group.failure.signature.bug),
+            rank(group.failure.signature.promise),
+            -group.runs,
+        ),
+    )
+    repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
+    summary = append_sentences(
+        _summary(systems, failures, doubts, plan.fail_on_reported_errors, expected),
+        f"Lost and repeated: {quantity(repeated, 'run')}." if repeated else "",
+        f"It waited {format_duration(totals.no_room_s)} for room on the disk." if totals.no_room_s >= 1 else "",
+    )
+    if len(systems) == 1:  # only for the single line: pages have these for each system
+        sentences = (systems[0].counts.longest.sentence, systems[0].untestable.sentence)
+        summary = append_sentences(summary, *sentences)._replace(details=summary.details)
+    return CampaignVerdict(
+        valid,
+        summary,
+        doubts,
+        canary_missed,
+        totals.overall.harness + totals.canary.harness,
+        tuple(groups),
+        tuple(systems),
+        tuple(failures),
+        expected,
+        plan.fail_on_reported_errors,
+    )
+
+
+def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
+    has_canary = any(target.system_name == plan.canary.system for target in plan.targets)
+    return has_canary and not totals.canary.detected
+
+
+def _doubts(plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool) -> Iterator[str]:
+    stopped = [] if totals.stop_reason in (None, "", TIME_UP) else [f"it stopped early: {totals.stop_reason}"]
+    if stopped and totals.no_room:  # the other doubts follow from it
+        yield stopped.pop()
+    yield from _loss_doubts(totals)
+    if not totals.overall.runs:
+        yield "nothing was run"
+    yield from _worker_doubts(plan, totals)
+    for system in systems:
+        if unknown := system.counts.unknown:
+            harness = f", {system.counts.harness} of them because the harness failed" if system.counts.harness else ""
+            yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
+    for name in totals.confirmations.open:
+        yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
+    unearned = (system.outcome for system in systems if system.lacks_failover and system.word == "unknown")
+    yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
+    yield from _canary_doubts(plan, totals, canary_missed)
+    yield from _target_doubts(plan, totals, by_system.expecting(plan))
+    yield from stopped
+
+
+def _loss_doubts(totals: Totals) -> Iterator[str]:
+    lost, repeats = totals.lost, totals.repeats.values()
+    count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
+    if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
+        cause, times = lost.causes.most_common(1)[0]
+        yield f"{count:,} of {started:,} runs were lost, {'each' if times == count else times} because {cause}"
+    elif lost.given_up:
+        job, cause = lost.given_up[0]
+        yield f"the run with seed {job.seed} was lost {job.attempt} times, the last time because {cause}"
+    elif waiting := next((each for each in repeats if not each.by), None):
+        yield str(waiting)
+
+
+def _worker_doubts(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
+    for worker in plan.hosts.ensembles:
+        stats = totals.workers.get(worker, WorkerStats())
+        if not stats.judged:
+            failed = f": {quantity(stats.harness, 'try', 'tries')} failed in the harness" if stats.harness else ""
+            yield f"the ensemble {worker} completed no run{failed}"
+
+
+def _target_doubts(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
+    any_runs = totals.overall.runs
+    for target in plan.targets:
+        counts = totals.of(target=target.name)
+        if counts.invalid or counts.suspected.came_back:
+            continue
+        runs, bug = counts.completed, totals.planted.get(target.name)
+        if bug and runs:
+            yield f"bug {bug!r}, planted by target {target.name!r}, was not found in {quantity(runs, 'run')}"
+        elif target.name in expected:
+            yield f"target {target.name!r} expects a violation, and {quantity(runs, 'run')} showed none"
+        elif any_runs and not runs:
+            yield f"target {target.name!r} completed no run"
+
+
+def _canary_doubts(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
+    if canary_missed:
+        runs = quantity(totals.canary.runs, "run")
+        yield f"bugs may be missed: the planted test bug {plan.canary.bug} was not detected in {runs}"
+    elif totals.canary.failing:  # a canary that is due is retried, so no other run shows that hosts died
+        runs = quantity(totals.canary.failing, "run")
+        yield f"the harness failed in {runs} of the planted test bug since it was last detected"
+
+
+def _summary(
+    systems: Sequence[SystemResult],
+    failures: Sequence[SystemFailure],
+    doubts: Sequence[str],
+    errors_fail: bool,
+    expected: frozenset[str],
+) -> Summary:
+    """The headline is about the worst system.  The details name the others."""
+    held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "valid"])
+    as_expected = _list([_runs_of(system, system.counts.invalid) for system in systems if system.word == "expected"])
+    with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
+    errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
+    unchecked = _list([system.label for system in systems if system.writes_unchecked])
+    failed = list(_failed(systems, failures))
+    details = {
+        "failed": " ".join(failed[1:NAMED_MAX]),
+        "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
+        "held": held and f"No promise was broken in {held}.",
+        "unchecked": unchecked and f"Lost writes were not checked for {unchecked}.",
+        "expected": as_expected and f"As the plan expects, {as_expected} failed.",
+        "errors": errors and f"Servers themselves reported errors in {errors}.",
+        "rule": _ERRORS_FAIL if errors and errors_fail else "",
+    }
+    if failed:
+        headline = f"Invalid: {failed[0]}"
+    elif details["rule"]:
+        headline = f"Invalid: {_lower(details.pop('errors'))}"
+    elif doubts:
+        more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
+        headline = f"Unknown: {doubts[0]}{more}."
+    else:
+        limited = sum(sum(system.counts.known_limits.values()) for system in systems)
+        but = f", but for known limits in {quantity(limited, 'run')}" if limited else ""
+        headline = f"Valid{but}: {_lower(details.pop('held') or details.pop('expected'))}"
+        if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
+            headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
+    return append_sentences(Summary(headline, headline, ""), *details.values())
+
+
+def _lower(sentence: str) -> str:
+    return sentence[:1].lower() + sentence[1:]
+
+
+def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
+    """For each system that broke a promise: how often, and how often it did its worst damage."""
+    broken = [system for system in systems if system.word == "invalid" and system.counts.invalid]
+    for name in dict.fromkeys(system.name for system in broken):
+        rates = [system.rate for system in broken if system.name == name]
+        failed = sum(rate.failed for rate in rates)
+        damage = next((f" {failure.damage[0].among(failed)}" for failure in failures if failure.name == name), "")
+        yield f"{name} failed in {by_system.describe_rates(rates)}.{damage}"
+
+
+def _runs_of(system: SystemResult, count: int) -> str:
+    return f"{quantity(count, system.rate.noun)} of {system.name}"
+
+
+def _list(parts: Sequence[str]) -> str:
+    more = [f"the runs of {quantity(len(parts) - NAMED_MAX, 'more system')}"] if len(parts) > NAMED_MAX else []
+    return join_with_and([*parts[:NAMED_MAX], *more])

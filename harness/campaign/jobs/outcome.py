@@ -1,0 +1,334 @@
+"""The outcome of a run.
+
+Each run is exactly one of `valid`, `invalid`, `unknown`, `unconfirmed` (`harness.campaign.jobs.fast_findings`) or
+`aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
+It adds nothing to any sum but that of the disk space.
+If it had broken a promise by then, it is invalid, and counts like any other run.
+A *lost* run (`harness.campaign.jobs.host_run`) is unknown and listed in `harness`, until its repeat replaces it.
+
+Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and
+an expected failure never hides the same failure in a target that does not expect it.
+"""
+
+from __future__ import annotations
+
+import gzip
+import io
+import shutil
+import zlib
+from pathlib import Path
+from typing import Self
+
+import msgspec
+
+from onethrone.checker.catalog import legacy_name
+from onethrone.checker.gray_faults import name_limit
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.name_outages import name_cause
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.results import DATA_FAULT, Valid
+from onethrone.checker.summary import LongestTimes
+from onethrone.checker.verdict import Verdict
+from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
+from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
+from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
+from onethrone.harness.campaign.planning.plan import VIOLATION, Target
+from onethrone.harness.common import files
+
+FILE = "outcome.json"
+REMOVED = "removed"
+"""Beside the jobs' folders: the outcomes of runs whose folders were removed."""
+
+
+class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What all failures of a group have in common."""
+
+    promise: str
+    code: str = ""
+    """The code of the violation's type."""
+    system: str = ""
+    bug: str = ""
+    """The planted bug; empty for the correct server."""
+    expected: bool = False
+    """Whether the run's target expects a violation."""
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether the promise is one of the user's."""
+        return self.code.startswith(PREFIX)
+
+    @property
+    def name(self) -> str:
+        """For people: "durability (lost-write)"."""
+        return f"{self.promise} ({self.code})" if self.code and not self.is_custom else self.promise
+
+    @property
+    def key(self) -> str:
+        """The name of the group in a journal."""
+        parts = (legacy_name(self.promise), self.code, self.system, self.bug)
+        return "|".join([*parts, "expected"] if self.expected else parts)
+
+
+class Failure(msgspec.Struct, omit_defaults=True):
+    """A run that broke a promise."""
+
+    signature: Signature
+    message: str
+    seed: int
+    at_s: Measure
+    """When the promise first broke, in seconds of the run."""
+    also: list[str] = []
+    """Other promises that it broke."""
+    folder: str = ""
+    """The run's folder, relative to the campaign; empty if it was not saved."""
+    damage: list[str] = []
+    """What it broke in plain words, worst first (`checker.damage`)."""
+    codes: list[str] = []
+    """The code of each of these sentences."""
+    words: Vocabulary = ZAB
+
+
+def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
+    """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
+    first = verdict.violations[0]
+    also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
+    signature = Signature(first.promise, first.code, target.system_name, bug, target.expect == VIOLATION)
+    texts, codes = [damage.text for damage in verdict.damage], [damage.code for damage in verdict.damage]
+    at_s = round(first.time / 1e9, 3)
+    return Failure(signature, first.message, seed, at_s, also, damage=texts, codes=codes, words=verdict.words)
+
+
+class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, but are not failures."""
+
+    runs: RunsOfJob = 0
+    longest_s: Measure = 0.0
+    folder: str = ""
+    """The run with the longest one, relative to the campaign."""
+
+    @classmethod
+    def of(cls, verdict: Verdict, folder: str) -> Limited:
+        lengths_s = [limit.numbers.get("overlap_s", 0.0) for limit in verdict.limits]
+        return cls(1, max(lengths_s), folder) if lengths_s else cls()
+
+    def __add__(self, other: Limited) -> Limited:
+        longer = max(self, other, key=lambda limited: (limited.longest_s, limited.runs))
+        return msgspec.structs.replace(longer, runs=self.runs + other.runs)
+
+    @property
+    def sentence(self) -> str:
+        """Empty if there are none."""
+        if not self.runs:
+            return ""
+        return (
+            f"In {plural(self.runs, 'run')}, two candidates acted at once for up to {self.longest_s:.1f} s in a way "
+            "that no lease can prevent. That is no failure, but fence their work."
+        )
+
+
+class Damaged(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Runs in which a data fault did damage (`Verdict.fault_damage`).  They are shown, but are not failures."""
+
+    runs: RunsOfJob = 0
+    unknown: RunsOfJob = 0
+    """Those in which it went beyond the forgetful server's own state, so that a promise is unknown."""
+
+    @classmethod
+    def of(cls, verdict: Verdict) -> Damaged:
+        """The counts for a single run."""
+        return cls(int(bool(verdict.fault_damage)), int(any(reason.code == DATA_FAULT for reason in verdict.unknown)))
+
+    def __add__(self, other: Damaged) -> Damaged:
+        return Damaged(self.runs + other.runs, self.unknown + other.unknown)
+
+    @property
+    def sentence(self) -> str:
+        """Empty if there are none."""
+        if not self.runs:
+            return ""
+        reach = (
+            f"In {self.unknown:,} of them, a promise is unknown because of that."
+            if self.unknown
+            else "It affected only the servers whose data was changed."
+        )
+        return f"In {plural(self.runs, 'run')}, a data fault did damage, which does not count as a failure. {reach}"
+
+
+class JobProblem(msgspec.Struct, omit_defaults=True):
+    """Why a run is unknown, or what failed in the harness."""
+
+    why: str
+    seed: int
+    folder: str = ""
+    log: str = ""
+
+
+class Tally(msgspec.Struct, omit_defaults=True):
+    """What adds up over any set of runs: those of a job, of a target, or of the whole campaign."""
+
+    valid: RunsOfJob = 0
+    invalid: RunsOfJob = 0
+    unknown: RunsOfJob = 0
+    aborted: RunsOfJob = msgspec.field(default=0, name="cut")
+    seconds: Measure = 0.0
+    """Total length of the runs."""
+    ops: Amount = 0
+    bytes: Amount = 0
+    """Size of their folders."""
+    groups: dict[str, RunsOfJob] = {}
+    """Runs that broke a promise, by the key of their signature."""
+    checked: dict[str, RunsOfJob] = {}
+    """Promise -> number of valid or invalid runs in which it was tested, and held."""
+    longest: LongestTimes = LongestTimes()
+    """Of the runs without a planted bug."""
+    limited: Limited = Limited()
+    damaged: Damaged = Damaged()
+    unconfirmed: RunsOfJob = 0
+    misses: Misses = Misses()
+    suspected: Suspected = Suspected()
+    known_limits: dict[str, RunsOfJob] = {}
+    """Runs with an outage that a known limit covers, by the fault of the longest."""
+    name_outages: dict[str, RunsOfJob] = {}
+    """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
+    damage: dict[str, dict[str, RunsOfJob]] = {}
+    """Key of a signature -> code of a violation -> number of its runs that had one."""
+    kept_unsynced: RunsOfJob = 0
+    """Runs in which a power cut may have left unsynced data."""
+    without_failover: RunsOfJob = 0
+    """The valid runs that judged no failover.  Version 0.4.0 lacks it."""
+    why_no_failover: str = ""
+    """The reason of one of those that is unknown by itself (`Verdict.valid_among_many`)."""
+
+    @property
+    def runs(self) -> int:
+        return self.completed + self.aborted
+
+    @property
+    def completed(self) -> int:
+        """The number of runs that have a verdict: all but the aborted ones."""
+        return self.valid + self.invalid + self.unknown + self.unconfirmed
+
+    @property
+    def word(self) -> str:
+        """The verdict of a single run."""
+        words = ("invalid", "unknown", "unconfirmed", "aborted", "valid")
+        return next((word for word in words if getattr(self, word)), "unknown")
+
+    @property
+    def remarks(self) -> str:
+        """Sentences on what is shown, and is no failure; or nothing."""
+        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.known_limits.items())]
+        known = f"Outages within known limits: {join_with_and(outages)}." if outages else ""
+        listed = (self.limited, self.damaged, self.suspected, self.misses)
+        outages = [f"{plural(runs, 'run')} under {fault}" for fault, runs in sorted(self.name_outages.items())]
+        names = f"Outages that wrong names excuse: {join_with_and(outages)}." if outages else ""
+        runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
+        kept = runs and f"In {runs}, a power cut may have kept unsynced data, so its loss was not tested."
+        return " ".join(filter(None, [known, names, kept, *(each.sentence for each in listed)]))
+
+    def add(self, other: Self) -> None:
+        for name in ("valid", "invalid", "unknown", "aborted", "seconds", "ops", "bytes", "limited", "damaged"):
+            setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.unconfirmed += other.unconfirmed
+        self.misses += other.misses
+        self.kept_unsynced += other.kept_unsynced
+        self.without_failover += other.without_failover
+        self.why_no_failover = self.why_no_failover or other.why_no_failover
+        self.suspected += other.suspected
+        self.longest |= other.longest
+        add_counts(self.groups, other.groups)
+        add_counts(self.checked, other.checked)
+        add_counts(self.known_limits, other.known_limits)
+        add_counts(self.name_outages, other.name_outages)
+        for key, codes in other.damage.items():
+            add_counts(self.damage.setdefault(key, {}), codes)
+
+
+class JobOutcome(Tally):
+    """What a job leaves to be counted: `outcome.json`."""
+
+    failures: list[Failure] = []
+    unknowns: list[JobProblem] = []
+    harness: list[JobProblem] = []
+    """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
+    folder: str = ""
+    """Of a run on hosts, in the campaign's folder."""
+    summary: str = ""
+    system: str = ""
+    """Of a run on hosts, with its version if the history has one."""
+    words: Vocabulary = ZAB
+    coverage: Coverage = msgspec.field(default_factory=Coverage)
+    reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
+    """What the servers of a run on hosts themselves reported as wrong."""
+    lost: bool = msgspec.field(default=False, name="repeat")
+    """The run has no verdict through no fault of the system."""
+    starved: bool = False
+    """Its hosts may have lacked CPU time for that."""
+
+    def judged(self, valid: Valid) -> None:
+        """Count a run with this verdict."""
+        if valid is False:
+            self.invalid += 1
+        elif valid is True:
+            self.valid += 1
+        else:
+            self.unknown += 1
+
+    def note_checked(self, verdict: Verdict) -> None:
+        """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
+        self.damaged, self.kept_unsynced = Damaged.of(verdict), int(bool(verdict.kept_unsynced))
+        self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
+        self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
+        held = [result.name for result in verdict.results if result.status == "valid"]
+        self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
+        if self.valid and not verdict.failovers:
+            self.without_failover, self.why_no_failover = 1, next(iter(verdict.reasons), "")
+
+    def failed(self, failure: Failure) -> None:
+        key = failure.signature.key
+        self.groups[key] = self.groups.get(key, 0) + 1
+        add_counts(self.damage.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
+        self.failures.append(failure)
+
+
+def save(outcome: JobOutcome, folder: Path) -> None:
+    """Write `outcome.json` atomically.  Raises OSError."""
+    files.write_atomically(folder / FILE, msgspec.json.encode(outcome))
+
+
+def load(folder: Path) -> JobOutcome | None:
+    """The outcome of the job with this folder, even if that was removed; None if it is missing or unreadable."""
+    return files.read_record(folder / FILE, JobOutcome) or _load_archived(folder)
+
+
+def archive(folder: Path) -> int:
+    """Replace a job's folder with its compressed outcome, and return the size of that.  Raises OSError."""
+    outcome, path = load(folder), _archive_path(folder)
+    if folder.parent.is_symlink() or path.parent.is_symlink():  # the campaign may come from anybody
+        return 0
+    data = b"" if outcome is None else gzip.compress(msgspec.json.encode(outcome))
+    if data:
+        path.parent.mkdir(exist_ok=True)
+        files.write_atomically(path, data)
+    shutil.rmtree(folder, ignore_errors=True)
+    return len(data)
+
+
+def _load_archived(folder: Path) -> JobOutcome | None:
+    try:
+        with gzip.open(io.BytesIO(files.read(_archive_path(folder)))) as file:
+            return msgspec.json.decode(file.read(files.JSON_BYTES_MAX), type=JobOutcome)
+    except (OSError, EOFError, zlib.error, *JSON_ERRORS):
+        return None
+
+
+def _archive_path(folder: Path) -> Path:
+    return folder.parent / REMOVED / f"{folder.name}.json.gz"
+
+
+def size_of(folder: Path) -> int:
+    """Total bytes of all files in the folder and below."""
+    return sum(path.lstat().st_size for path in folder.rglob("*") if not path.is_dir())

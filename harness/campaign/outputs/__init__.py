@@ -1,0 +1,1 @@
+"""The forms of a campaign's results, and the comparison of two campaigns."""

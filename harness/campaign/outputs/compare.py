@@ -1,0 +1,395 @@
+"""Compares two campaigns: failures that are new or gone, coverage, and times without a leader.
+
+The rules:
+
+1.  Everything is compared system by system. Targets are the same system if their
+    program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
+    counts by its name, wherever it is. Where a plan has
+    several such targets, their names must match too. A failure is the same if its code is.
+2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
+    if both are equally bad (Fisher's exact test).
+3.  A failure of the earlier campaign is *gone* only if the later one made such runs. Otherwise it was *not run*.
+4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
+    or its p-value is below `ALPHA`, which all failures share. One bug breaks promises in several ways, some of them
+    rarely: a campaign that happens to show one more of them says nothing about the code.
+5.  Times without a leader are compared for each kind of fault, with the rank test and the rules of
+    `harness.experiments.failover.baseline`.
+6.  The later campaign is worse if a failure or a time is. It is unknown if it could not have shown that: it missed its
+    canary, made no runs of a system of the earlier one, or left out a kind of fault.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from pathlib import Path, PurePath
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from onethrone.checker.election_kinds import ElectionKind
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Valid
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, damage, label
+from onethrone.harness.campaign.analysis.totals import quantity
+from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, Histogram
+from onethrone.harness.campaign.jobs.outcome import Failure
+from onethrone.harness.campaign.outputs.figures import describe_after
+from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
+from onethrone.harness.experiments.failover.baseline import ALPHA, Change, judge
+
+
+class FailureChange(msgspec.Struct, frozen=True):
+    """A failure of one campaign, and whether the other one shows it."""
+
+    change: Literal["new", "gone", "not run", "in both"]
+    worse: bool
+    """The failure is new, unexpected, and statistically significant."""
+    promise: str
+    code: str
+    """Empty where a campaign has no codes."""
+    message: str
+    damage: list[str]
+    system: str
+    bug: str
+    expected: bool
+    """Whether the plan of its campaign expects it."""
+    failed: int
+    runs: int
+    """Number of runs with this failure, and of those that could have had it: in the later campaign, if that has it."""
+    failed_in_other: int
+    runs_of_other: int
+    p_value: float
+    folder: str
+
+
+class ElectionTimeChange(msgspec.Struct, frozen=True):
+    """Times without a leader after one kind of fault."""
+
+    system: str
+    after: str
+    before_ms: float
+    """Medians."""
+    after_ms: float
+    count_before: int
+    count_after: int
+    p_value: float
+    result: Change
+
+
+class CoverageSummary(msgspec.Struct, frozen=True):
+    """What a campaign covered, of one system or in all."""
+
+    runs: int
+    failed: int
+    faults: int
+    """Number of verified faults."""
+    epochs: int
+    states: int
+    """Distinct abstract states of the ensemble."""
+    only: list[str]
+    """Faults by target, and partitions, that the other campaign never had."""
+
+
+class SystemChange(msgspec.Struct, frozen=True):
+    """One system, in both campaigns."""
+
+    name: str
+    """With both versions, if they differ."""
+    result: Literal["worse", "unknown", "better", "same"]
+    outcome: str
+    """What changed, in sentences."""
+    doubts: list[str]
+    failures: list[FailureChange]
+    times: list[ElectionTimeChange]
+    coverage: tuple[CoverageSummary, CoverageSummary]
+    """Of the earlier campaign, and of the later one."""
+
+
+class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
+    """What `onethrone compare --json` prints.  `failures`, `times` and `coverage` are those of all `systems`."""
+
+    before: str
+    after: str
+    valid: Valid
+    """False: something got worse.  "unknown": the later campaign could not have shown it."""
+    summary: str
+    systems: list[SystemChange]
+    """The worse ones first."""
+    doubts: list[str]
+    notes: list[str]
+    failures: list[FailureChange]
+    """Those that only one campaign shows."""
+    in_both: int
+    times: list[ElectionTimeChange]
+    alpha: float
+    """The significance level of each comparison of times."""
+    coverage: tuple[CoverageSummary, CoverageSummary]
+
+
+class _Key(NamedTuple):
+    """What makes a system the same in two campaigns.  `target` is empty unless it is needed to tell two apart."""
+
+    system: str
+    bug: str
+    is_fast: bool
+    target: str
+
+
+class _Side(msgspec.Struct):
+    """One system, in one campaign."""
+
+    name: str = ""
+    runs: int = 0
+    failed: int = 0
+    expected: bool = False
+    covered: Coverage = msgspec.field(default_factory=Coverage)
+    failures: dict[str, tuple[Failure, int]] = {}
+    """By code: the first run, and the number of runs."""
+
+
+class _Campaign:
+    """One of the two campaigns, read from its folder."""
+
+    def __init__(self, folder: Path) -> None:
+        self._results = results.read(folder)
+        self.plan, totals, self.verdict = self._results.plan, self._results.totals, self._results.verdict
+        self.programs = {
+            target.name: (
+                PurePath(target.system_name).name,
+                totals.planted.get(target.name, target.ensemble.bug),
+                target.is_fast,
+            )
+            for target in self.plan.all_targets
+            if target in self.plan.targets or totals.of(target=target.name).runs
+        }
+        for target, _ in totals.by_target:
+            if target not in self.programs:
+                message = f"the campaign ran the target {target!r}, which this plan does not have"
+                raise UsageError(message, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
+
+    def sides(self, ambiguous: set[tuple[str, str, bool]]) -> dict[_Key, _Side]:
+        """The systems that had a run with a verdict."""
+        sides = {}
+        for system in self.verdict.systems:
+            program = self.programs[system.target]
+            if system.counts.valid or system.counts.invalid:
+                key = _Key(*program, system.target if program in ambiguous else "")
+                sides[key] = self._side(system)
+        return sides
+
+    def _side(self, system: SystemResult) -> _Side:
+        counts, expected = system.counts, system.target in self.verdict.expected
+        covered = self._results.outcomes.of(system.target).coverage
+        side = _Side(
+            label(system.name, system.speedup),
+            counts.valid + counts.invalid,
+            counts.invalid,
+            expected,
+            covered,
+        )
+        for group in self.verdict.groups:
+            if seen := group.occurrences.get(system.target):
+                code = group.failure.signature.code
+                first, runs = side.failures.get(code, (seen.notable[0], 0))
+                side.failures[code] = (first, runs + seen.runs)
+        return side
+
+
+def compare(before: Path, after: Path) -> CampaignComparison:
+    """Compare two campaigns' folders.  Raises UsageError."""
+    old, new = _Campaign(before), _Campaign(after)
+    ambiguous = {program for each in (old, new) for program, n in Counter(each.programs.values()).items() if n > 1}
+    earlier, later = old.sides(ambiguous), new.sides(ambiguous)
+    pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
+    failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
+    alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
+    had_failed = {key for key, side in earlier.items() if side.failures}
+    systems = [
+        _system(key, *pair, failure_alpha if key in had_failed else math.inf, alpha) for key, pair in pairs.items()
+    ]
+    systems.sort(key=lambda system: ("worse", "unknown", "better", "same").index(system.result))
+    doubts = [*(doubt for system in systems for doubt in system.doubts), *_doubts(earlier, new)]
+    if earlier and later and not {key.system for key in earlier} & {key.system for key in later}:
+        doubts.insert(0, "the two campaigns have no system in common")
+    failures = [failure for system in systems for failure in system.failures]
+    old_total, new_total = _total(earlier.values()), _total(later.values())
+    return CampaignComparison(
+        before=str(before),
+        after=str(after),
+        valid=False if any(system.result == "worse" for system in systems) else "unknown" if doubts else True,
+        summary=_summary(systems, doubts),
+        systems=systems,
+        doubts=doubts,
+        notes=["the two plans have different targets or fault sets"] if _differ(old.plan, new.plan) else [],
+        failures=[failure for failure in failures if failure.change != "in both"],
+        in_both=sum(failure.change == "in both" for failure in failures),
+        times=[time for system in systems for time in system.times],
+        alpha=alpha,
+        coverage=(_coverage_summary(old_total, new_total), _coverage_summary(new_total, old_total)),
+    )
+
+
+def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
+    name = (
+        f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
+    )
+    failures = [_failure(key, code, old, new, failure_alpha) for code in new.failures | old.failures]
+    times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
+    doubts = []
+    if not new.runs:
+        doubts.append(f"the later campaign made no runs of {name}")
+    elif kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
+        doubts.append(f"only the earlier campaign injected {join_with_and(kinds)} into {new.name}")
+    result: Literal["worse", "unknown", "better", "same"] = "same"
+    if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
+        result = "worse"
+    elif doubts:
+        result = "unknown"
+    elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
+        result = "better"
+    unchanged = "No change was seen." if doubts else "No change."
+    if not (old.runs and new.runs):
+        unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested it."
+    outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
+    coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
+    return SystemChange(name, result, outcome, doubts, failures, times, coverage)
+
+
+def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
+    side, other = (new, old) if code in new.failures else (old, new)
+    first, failed = side.failures[code]
+    change: Literal["new", "gone", "not run", "in both"] = "new" if side is new else "gone" if new.runs else "not run"
+    failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
+    if code in other.failures:
+        change, failed_in_other, p_value = "in both", other.failures[code][1], 1.0
+    return FailureChange(
+        change=change,
+        worse=change == "new" and not new.expected and p_value < alpha,
+        promise=first.signature.promise,
+        code=first.signature.code,
+        message=first.message,
+        damage=damage(first),
+        system=key.system,
+        bug=key.bug,
+        expected=side.expected,
+        failed=failed,
+        runs=side.runs,
+        failed_in_other=failed_in_other,
+        runs_of_other=other.runs,
+        p_value=p_value,
+        folder=first.folder,
+    )
+
+
+def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], election: ElectionKind) -> Iterator[str]:
+    """What changed for one system, the worst first."""
+    new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
+    if new:
+        chance = "" if new[0].worse else ", as expected" if new[0].expected else ", perhaps by chance"
+        more = f" {quantity(len(new) - 1, 'more failure is', 'more failures are')} new." if len(new) > 1 else ""
+        yield f"New{chance}: {new[0].damage[0]}{more}"
+    if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
+        yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
+    if gone := [failure for failure in failures if failure.change == "gone"]:
+        chance = ", perhaps by chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
+        yield f"{quantity(len(gone), 'failure is', 'failures are')} gone{chance}."
+    if shared := [failure for failure in failures if failure.change == "in both"]:
+        yield f"It still fails: {shared[0].damage[0]}"
+
+
+def _summary(systems: list[SystemChange], doubts: list[str]) -> str:
+    worse = []
+    for system in systems:
+        regressions = sum(failure.worse for failure in system.failures)
+        changes = [quantity(regressions, "new failure")] if regressions else []
+        changes += ["slower elections"] if any(time.result == "worse" for time in system.times) else []
+        worse += [f"{join_with_and(changes)} in {system.name}"] if changes else []
+    if worse:
+        return f"Worse: {'; '.join(worse)}"
+    failing = join_with_and([_still_fails(system) for system in systems if any(map(_persists, system.failures))])
+    if doubts:
+        return f"Unknown whether it got worse: {failing}" if failing else f"Unknown: {doubts[0]}"
+    rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
+    chance = f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
+    return f"Nothing got worse{chance}" + (f", but {failing}" if failing else "")
+
+
+def _persists(failure: FailureChange) -> bool:
+    return failure.change == "in both" and not failure.expected
+
+
+def _still_fails(system: SystemChange) -> str:
+    later = system.coverage[1]
+    return f"{system.name} still fails, in {Rate(later.failed, later.runs).phrase}"
+
+
+def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
+    """The probability that `failed` runs, drawn from both campaigns, are all among the `runs` of one.
+
+    >>> round(failure_p_value(2, 10, 10), 4)  # 10/20 * 9/19
+    0.2368
+    """
+    from scipy import stats
+
+    drawn = min(failed, runs)
+    if not drawn or not other_runs:
+        return 1.0
+    return math.exp(stats.hypergeom.logpmf(drawn, runs + other_runs, runs, drawn))
+
+
+def _timed(old: _Side, new: _Side) -> list[str]:
+    """The faults after which both campaigns measured an election."""
+    earlier, later = ({after for after, times in side.covered.elections.items() if times.count} for side in (old, new))
+    return sorted(earlier & later)
+
+
+def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float) -> ElectionTimeChange:
+    old, new = old_side.covered.elections[after], new_side.covered.elections[after]
+    p_value, result = judge(_sample(new), _sample(old), alpha)
+    medians = (old.quantile(0.5), new.quantile(0.5))
+    return ElectionTimeChange(key.system, after, *medians, old.count, new.count, p_value, result)
+
+
+def _sample(histogram: Histogram) -> dict[float, int]:
+    """The histogram's counts, by the middle of their bin in milliseconds."""
+    return {10 ** ((index + 0.5) / BINS_PER_DECADE): count for index, count in histogram.bins.items()}
+
+
+def _doubts(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
+    """Why the comparison as a whole could miss a regression."""
+    if not earlier:
+        yield "the earlier campaign made no runs"
+    if new.verdict.canary_missed:
+        yield "the later campaign did not detect its planted test bug (the canary), so it may have missed failures"
+
+
+def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
+    """Whether the plans test in different ways.  Another release or name of a system is what people compare."""
+    earlier, later = (
+        [msgspec.structs.replace(target, name="", system=PurePath(target.system_name).name) for target in plan.targets]
+        for plan in (old, new)
+    )
+    return (earlier, old.fault_sets) != (later, new.fault_sets)
+
+
+def _total(sides: Iterable[_Side]) -> _Side:
+    total = _Side()
+    for side in sides:
+        total.runs, total.failed = total.runs + side.runs, total.failed + side.failed
+        total.covered.add(side.covered)
+    return total
+
+
+def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
+    covered, only = side.covered, sorted(_injected(side.covered) - _injected(other.covered))
+    return CoverageSummary(side.runs, side.failed, covered.verified(), covered.epochs, len(covered.states), only)
+
+
+def _injected(covered: Coverage) -> set[str]:
+    """Every fault with its target, and every shape of partition, that took effect."""
+    faults = {f"{kind} of {target}" for kind, targets in covered.faults.items() for target in targets}
+    return faults | {f"partition {shape}" for shape in covered.partitions}

@@ -1,0 +1,112 @@
+"""A comparison of two campaigns for people: as text for a terminal, and as a page in a folder of its own.
+
+<later campaign>/compared/<earlier campaign>/report.html, compare.json
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.analysis.failure_details import kept
+from onethrone.harness.campaign.analysis.totals import quantity
+from onethrone.harness.campaign.outputs.compare import (
+    CampaignComparison,
+    ElectionTimeChange,
+    FailureChange,
+    SystemChange,
+)
+from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
+from onethrone.harness.campaign.outputs.report import page_of
+from onethrone.harness.common import files
+from onethrone.harness.report.formatting import duration
+
+FILE = "compare.json"
+_CHANGES = {"new": "New", "gone": "Gone", "not run": "Not tested again", "in both": "In both"}
+_TOO_FEW = "too few elections to tell"
+_PAGE = page_of("compare.html")
+
+
+def default_folder(before: Path, after: Path) -> Path:
+    """Where the page goes.  Raises UsageError if a link is in the way: a campaign's folder may come from anybody."""
+    before = before.resolve()
+    folder = after.resolve() / "compared" / f"{before.parent.name}-{before.name}"
+    if folder.resolve() != folder:
+        raise UsageError("a link is in the way of the page", where=str(folder), remedy="Choose a folder with --out.")
+    return folder
+
+
+def write(comparison: CampaignComparison, folder: Path) -> Path:
+    """Write the page and `FILE` into a folder, and return the page's path.  Raises OSError."""
+    folder.mkdir(parents=True, exist_ok=True)
+    before, after = Path(comparison.before).resolve(), Path(comparison.after).resolve()
+
+    def page(campaign: Path, run: str = ".") -> str:
+        path = campaign / run / "report.html"
+        return os.path.relpath(path, folder.resolve()) if kept(campaign, run) and path.is_file() else ""
+
+    view = {
+        "comparison": comparison,
+        "word": {True: "valid", False: "invalid", "unknown": "unknown"}[comparison.valid],
+        "campaigns": [(f"{campaign.parent.name}/{campaign.name}", page(campaign)) for campaign in (before, after)],
+        "page_of_run": lambda failure: page(after if _is_later(failure) else before, failure.folder),
+        "changes": _CHANGES,
+        "rates": _rates,
+        "measured": _measured,
+        "too_few": _TOO_FEW,
+        "describe_after": describe_after,
+    }
+    files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(comparison), indent=1) + b"\n")
+    files.write_atomically(folder / "report.html", _PAGE.render(view).encode("utf-8", errors="replace"))
+    return folder / "report.html"
+
+
+def table(comparison: CampaignComparison) -> str:
+    """The comparison for the terminal."""
+    lines = [f"{comparison.summary}."]
+    for system in comparison.systems:
+        before, after = (_rate(side.failed, side.runs) for side in system.coverage)
+        lines += ["", f"{system.name}: {system.outcome}", f"  failed: {before} -> {after}"]
+        lines += map(_failure, system.failures)
+        lines += map(_times, _measured(system))
+    return "\n".join([*lines, *_bullets("Limits of this comparison:", [*comparison.doubts, *comparison.notes])])
+
+
+def _is_later(failure: FailureChange) -> bool:
+    return failure.change in ("new", "in both")
+
+
+def _rate(failed: int, runs: int) -> str:
+    return f"{failed:,} of {quantity(runs, 'run')}" if runs else "no runs"
+
+
+def _rates(failure: FailureChange) -> tuple[str, str]:
+    """How often it occurred in the earlier campaign, and in the later one."""
+    this, other = _rate(failure.failed, failure.runs), _rate(failure.failed_in_other, failure.runs_of_other)
+    return (other, this) if _is_later(failure) else (this, other)
+
+
+def _measured(system: SystemChange) -> list[ElectionTimeChange]:
+    """The times that have enough samples for a median."""
+    return [t for t in system.times if t.result == "worse" or min(t.count_before, t.count_after) >= MEDIAN_MIN]
+
+
+def _bullets(title: str, lines: Iterable[str]) -> list[str]:
+    items = [f"  - {line}" for line in lines]
+    return ["", title, *items] if items else []
+
+
+def _failure(failure: FailureChange) -> str:
+    p_value = f"; p = {failure.p_value:.2g}" if failure.change != "in both" and failure.runs_of_other else ""
+    return f"  {_CHANGES[failure.change]}: {' '.join(failure.damage[:2])} ({' -> '.join(_rates(failure))}{p_value})"
+
+
+def _times(time: ElectionTimeChange) -> str:
+    before, after = (duration(round(ms * 1e6)) for ms in (time.before_ms, time.after_ms))
+    medians = f"{before} ({time.count_before}) -> {after} ({time.count_after})"
+    result = _TOO_FEW if time.result == "too few rounds" else f"{time.result} (p = {time.p_value:.2g})"
+    return f"  median election after {describe_after(time.after)}: {medians}, {result}"

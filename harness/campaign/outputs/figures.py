@@ -1,0 +1,232 @@
+"""The tables and charts of one system on the morning page: its runs over time, its elections, and its faults.
+
+A statistic needs enough samples: a median `MEDIAN_MIN`, and the 95th percentile `P95_MIN`.  Positions are in percent.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.results import CampaignResults
+from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
+from onethrone.harness.campaign.outputs.summary_file import time_of_day
+from onethrone.harness.campaign.planning.preference import PairCounts
+from onethrone.nemesis.faults import kind_noun
+from onethrone.nemesis.pairs import STATES, Pair
+
+MEDIAN_MIN, P95_MIN = 5, 20
+SLOTS, SLOT_S = 96, 5.0
+"""Maximum number and minimum length of the periods in the chart over time."""
+LOW_MS, HIGH_MS = 10.0, 100_000.0
+"""The ends of the logarithmic axis."""
+
+_TARGETS = {
+    coverage.LINKS: "the network",
+    coverage.SUBSTITUTE: "another (none had the role)",
+    "random": "a random server",
+    "all": "all servers",
+    "elected": "newly elected leader",
+    "acting": "acting candidate",
+    "waiting": "waiting candidate",
+    "store": "the whole store",
+    "store-leader": "the store's leader",
+    "oldest": "each server in turn",
+}
+_SHAPES = {
+    "halves": "two halves",
+    "isolate": "a server cut off from all others",
+    "split": "some servers cut off together",
+    "bridge": "two sides, joined by one server",
+    "majorities-ring": "a ring in which each server sees another majority",
+    "deaf": "a server can send, but not receive",
+    "mute": "a server can receive, but not send",
+    "one-way": "a link cut in one direction",
+    "link": "a single link cut",
+    "shatter": "every server alone",
+}
+_LINKS = {
+    "whole": "every link",
+    "clean": "groups of {sizes}",
+    "partial": "{sizes} servers, some only through others",
+    "one-way": "groups of {sizes}, and some links in one direction",
+}
+
+
+class Slot(NamedTuple):
+    """The runs that ended within one period.  `word` is their worst verdict."""
+
+    x: float
+    width: float
+    word: str
+    title: str
+
+
+class Times(NamedTuple):
+    """Times without a leader, in milliseconds.  A statistic is None if there are too few."""
+
+    after: str
+    number: int
+    median_ms: float | None
+    p95_ms: float | None
+    max_ms: float
+    dots: list[tuple[float, float]]
+    """Position and opacity."""
+
+
+class Matrix(NamedTuple):
+    """Counts by kind of fault and something else.  It has no row or column that is empty, and was expected to be."""
+
+    columns: list[str]
+    rows: dict[str, list[int]]
+    unseen: Collection[tuple[str, str]] = ()
+    """The rows and columns of the empty cells that a storm can aim at."""
+
+
+def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
+    """A system's runs over the time of the campaign."""
+    first, span_s = _span(results)
+    number = max(1, min(SLOTS, int(span_s / SLOT_S)))
+    verdicts: dict[int, Counter[str]] = {}
+    total = results.outcomes.of(system.target)
+    for period, runs in total.periods.items():
+        index = int(number * (period * total.period_s - first) / span_s)
+        verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)
+    marks = []
+    for index, counted in sorted(verdicts.items()):
+        worst = next((word for word in ("invalid", "unknown", "valid") if counted[word]), "aborted")
+        title = ", ".join(f"{count:,} {word}" for word, count in counted.items())
+        word = "expected" if worst == "invalid" and system.word == "expected" else worst
+        title = f"{time_of_day(first + span_s * index / number)}: {title}"
+        marks.append(Slot(round(100 * index / number, 2), round(85 / number, 2), word, title))
+    return marks
+
+
+def time_axis(results: CampaignResults) -> list[str]:
+    """Five times of day, evenly spaced from the campaign's start to its end."""
+    first, span_s = _span(results)
+    return [time_of_day(first + span_s * n / 4)[: 5 if span_s > 1200 else 8] for n in range(5)]
+
+
+def _span(results: CampaignResults) -> tuple[float, float]:
+    return results.totals.started_at, max(1.0, results.totals.last_at - results.totals.started_at)
+
+
+def elections(covered: Coverage) -> list[Times]:
+    """The times after each kind of fault, then after the end of each, then at startup."""
+    order = sorted(covered.elections, key=lambda after: (after == "start", after.endswith(" over"), after))
+    return [times(covered.elections[after], after) for after in order if covered.elections[after].count]
+
+
+def times(histogram: Histogram, after: str = "") -> Times:
+    """The statistics of a histogram."""
+    highest = max(histogram.bins.values(), default=0) or 1
+    return Times(
+        describe_after(after),
+        histogram.count,
+        histogram.quantile(0.5) if histogram.count >= MEDIAN_MIN else None,
+        histogram.quantile(0.95) if histogram.count >= P95_MIN else None,
+        histogram.max_ms,
+        [
+            (_position((index + 0.5) / coverage.BINS_PER_DECADE), round(0.3 + 0.6 * count / highest, 2))
+            for index, count in sorted(histogram.bins.items())
+        ],
+    )
+
+
+def _position(log_ms: float) -> float:
+    return round(100 * min(1.0, max(0.0, (log_ms - math.log10(LOW_MS)) / math.log10(HIGH_MS / LOW_MS))), 1)
+
+
+def describe_after(after: str) -> str:
+    """The words for a key of `Coverage.elections`.
+
+    >>> [describe_after(after) for after in ("kill", "kill over", "start")]
+    ['kill', 'end of kill', 'startup']
+    """
+    kind = after.removesuffix(" over")
+    return "startup" if after == "start" else kind_noun(kind) if kind == after else f"end of {kind_noun(kind)}"
+
+
+def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
+    """Verified faults by whom they aimed at."""
+    cells = ((kind, target, n) for kind, counts in covered.faults.items() for target, n in counts.items())
+    return _matrix((kind, _describe_target(target, words), n) for kind, target, n in cells)
+
+
+def by_state(covered: Coverage, drawable: Iterable[str], words: Vocabulary) -> Matrix:
+    """The servers that faults hit, by their state at that moment, and the `drawable` pairs that none met."""
+    cells = dict.fromkeys(map(Pair.parse, drawable), 0)
+    cells |= {Pair(kind, state): n for kind, counts in covered.victims.items() for state, n in counts.items()}
+    named = [(kind, _describe_state(state, words), n) for (kind, state), n in cells.items()]
+    unseen = {(kind_noun(kind), state) for kind, state, n in named if not n}
+    return _matrix(named, [_describe_state(state, words) for state in STATES])._replace(unseen=unseen)
+
+
+def growth_curve(pairs: PairCounts) -> str:
+    """The outline of an SVG path in a square of 100: pairs seen, of those that can be drawn, over the runs."""
+    firsts, drawable = sorted(pairs.first_run.values()), len(pairs.drawable)
+    seen_by_run = {run: seen for seen, run in enumerate(firsts, 1)}
+    steps = (f"H{100 * (run - 1) / pairs.counted:.2f}V{100 - 100 * n / drawable:.2f}" for run, n in seen_by_run.items())
+    return f"M0 100{''.join(steps)}H100"
+
+
+def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
+    """The faults that a storm of these kinds can draw, and that did not happen."""
+    possible, _, shapes = coverage.reachable(kinds)
+    if covered.lease:  # its storm has other targets, and shapes mean less
+        possible, shapes = {kind: {} for kind in kinds}, []
+    missing = {
+        kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
+    }
+    lines = [
+        f"{kind_noun(kind)}, aimed at: {', '.join(_describe_target(target, words) for target in targets)}"
+        for kind, targets in missing.items()
+        if targets and kind in covered.faults
+    ]
+    lines += [f"partition: {describe_shape(shape)}" for shape in shapes if shape not in covered.partitions]
+    if absent := [kind_noun(kind) for kind in possible if kind not in {*covered.faults, *covered.refused}]:
+        lines.append(f"never drawn: {', '.join(absent)}")
+    return lines
+
+
+def describe_shape(shape: str) -> str:
+    """A shape of partition in words, with the name that schedules use."""
+    return f"{_SHAPES[shape]} ({shape})" if shape in _SHAPES else shape
+
+
+def describe_side(key: str, words: Vocabulary) -> str:
+    """The words for a key of a shape in `Coverage.partitions`.
+
+    >>> describe_side("clean 2+1, the leader alone", Vocabulary())
+    'groups of 2 and 1; the leader alone'
+    """
+    links, _, side = key.partition(", ")
+    kind, _, sizes = links.partition(" ")
+    connected = _LINKS[kind].format(sizes=join_with_and(sizes.split("+"))) if kind in _LINKS else links
+    return f"{connected}; {side.replace('leader', words.leader)}"
+
+
+def _describe_target(target: str, words: Vocabulary) -> str:
+    roles = {"leader": words.leader, "follower": words.follower}
+    return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())
+
+
+def _describe_state(state: str, words: Vocabulary) -> str:
+    return state.replace("-", " ").replace("leader", words.leader).replace("follower", words.follower)
+
+
+def _matrix(cells: Iterable[tuple[str, str, int]], first: Iterable[str] = ()) -> Matrix:
+    """The columns are the `first`, then the others by their sums."""
+    table: dict[str, Counter[str]] = {}
+    for kind, column, count in cells:
+        table.setdefault(kind_noun(kind), Counter())[column] += count
+    columns = [column for column in first if any(column in counts for counts in table.values())]
+    columns += [column for column, _ in sum(table.values(), Counter()).most_common() if column not in columns]
+    return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})

@@ -1,0 +1,96 @@
+"""JUnit XML for CI: test cases for the verdict, each system, each run, and the canary.
+
+    <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
+
+A broken promise is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose servers
+reported errors. An unknown run or a failure of the harness is an `error`. A run that was aborted or repeated is
+`skipped`. A system's `system-out` has its elections, its longest times, and what was not tested.
+Of a long night's runs on hosts, only some of each verdict have a case of their own.
+The first case passes exactly when the campaign is valid.
+"""
+
+from __future__ import annotations
+
+from xml.etree import ElementTree as ET
+
+from onethrone.harness.campaign.analysis import untested
+from onethrone.harness.campaign.analysis.results import CampaignResults
+from onethrone.harness.campaign.analysis.totals import Totals, quantity
+from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
+from onethrone.harness.report.outputs.junit import add_case, add_result, clean, document
+
+
+def junit(results: CampaignResults) -> bytes:
+    """The content of `junit.xml`."""
+    suites = ET.Element("testsuites", name=results.plan.name)
+    _verdict(suites, results.verdict)
+    _systems(suites, results)
+    _hosts(suites, results)
+    _canary(suites, results.totals, results.verdict)
+    return document(suites)
+
+
+def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
+    case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign is valid", "verdict", 0.0)
+    if verdict.valid is False:
+        add_result(case, "failure", verdict.sentence, "\n".join(verdict.doubts))
+    elif verdict.valid == "unknown":
+        add_result(case, "error", verdict.sentence, "\n".join(verdict.doubts), "unknown")
+
+
+def _systems(suites: ET.Element, results: CampaignResults) -> None:
+    suite, verdict = ET.SubElement(suites, "testsuite", name="systems"), results.verdict
+    for system in verdict.systems:
+        case = add_case(suite, system.label, "systems", 0.0)
+        if system.word == "invalid":
+            often = f"Failed in {system.rate}. " if system.counts.invalid else ""
+            add_result(case, "failure", often + system.outcome, _failures(results, system.target))
+        elif system.word == "unknown" and verdict.doubts:
+            add_result(case, "error", system.outcome, "", "unknown")
+        labels = (system.name, untested.ALL)
+        facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
+        gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
+        ET.SubElement(case, "system-out").text = clean("\n".join([" ".join(facts), *gaps]))
+
+
+def _failures(results: CampaignResults, target: str) -> str:
+    """A paragraph for each of a target's distinct failures."""
+    return "\n\n".join(
+        "\n".join([f"{about.failure.name} failed in {about.failure.rate}:", *about.lines(results.folder), about.first])
+        for about in results.failures
+        if target in about.failure.targets
+    )
+
+
+def _hosts(suites: ET.Element, results: CampaignResults) -> None:
+    suite, verdict = ET.SubElement(suites, "testsuite", name="hosts"), results.verdict
+    for row in results.outcomes.rows:
+        job = row.job
+        if job.canary:
+            continue
+        bug = f", planted {job.bug}" if job.bug else ""
+        name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
+        name += f", repeats {job.repeats}" if job.repeats else ""
+        case = add_case(suite, name, "hosts", row.seconds)
+        if row.word == "invalid" and job.target in verdict.expected:
+            continue
+        has_errors = verdict.fail_on_reported_errors and row.reported_errors and job.target not in verdict.expected
+        if row.word == "invalid" or has_errors:
+            add_result(case, "failure", row.summary, row.folder)
+        elif row.word == "repeated":
+            add_result(case, "skipped", f"{results.totals.repeats[job.id]}.", row.folder)
+        elif row.harness:
+            add_result(case, "error", row.harness, row.folder, "harness")
+        elif row.word == "unknown":
+            add_result(case, "error", row.summary, row.folder, "unknown")
+        elif row.word in ("aborted", "unconfirmed"):
+            add_result(case, "skipped", "the campaign aborted it" if row.word == "aborted" else row.summary, row.folder)
+
+
+def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
+    suite = ET.SubElement(suites, "testsuite", name="canary")
+    if totals.canary.detected or verdict.canary_missed:
+        case = add_case(suite, "the planted bug is detected", "canary", 0.0)
+        if verdict.canary_missed:
+            runs = quantity(totals.canary.runs, "run")
+            add_result(case, "error", f"not detected in {runs}, so real bugs may be missed", "", "canary")

@@ -1,0 +1,60 @@
+"""A campaign as Markdown, to paste into an issue: its systems, each distinct failure, and what was not shown."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.failure_details import FailureDetails
+from onethrone.harness.campaign.analysis.results import CampaignResults
+from onethrone.harness.campaign.outputs.summary_file import date, latest_repeats
+from onethrone.harness.report.next_steps import where_to_run
+from onethrone.harness.report.outputs.markdown import fenced, text
+from onethrone.harness.results import version
+
+
+def markdown(results: CampaignResults) -> str:
+    """The whole text."""
+    plan, totals, verdict = results.plan, results.totals, results.verdict
+    about = f"{plan.name}, {date(totals.started_at)} to {date(totals.last_at)}."
+    table = [
+        "| system | verdict | runs that failed | elections | what happened |",
+        "|---|---|---|---|---|",
+        *(_row(system, results.elections(system)) for system in verdict.systems),
+    ]
+    parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
+    parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
+    parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
+    parts += [_failure(about, results.folder) for about in results.failures]
+    if results.gaps:
+        parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))
+    if verdict.doubts:
+        parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
+    if totals.repeats:
+        repeats = [f"- {text(str(repeat))}." for repeat in latest_repeats(totals).values()]
+        earlier = f"{len(totals.repeats) - len(repeats):,} earlier ones are left out."
+        parts += ["### Repeated runs", "\n".join(repeats), earlier if len(totals.repeats) > len(repeats) else ""]
+    return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def _row(system: SystemResult, elections: int) -> str:
+    sentences = filter(None, [system.outcome, system.checked, *system.facts])
+    cells = (system.label, system.word, str(system.rate), f"{elections:,}", " ".join(sentences))
+    return f"| {' | '.join(map(text, cells))} |"
+
+
+def _failure(about: FailureDetails, campaign: Path) -> str:
+    """A distinct failure: what broke and how often, its smallest cases, one run of it, and the next commands."""
+    failure, first = about.failure, about.failure.first
+    facts = [
+        *about.lines(campaign),
+        about.example.story and f"What happened in that run: {about.example.story}",
+        f"The first run, with seed {first.seed}, after {first.at_s:.3f} s: {first.message}.",
+    ]
+    expected = ", as the plan expects" if failure.expected else ""
+    parts = [f"### {text(f'{failure.name} failed in {failure.rate}{expected}')}"]
+    parts.append("\n".join(f"- {text(fact)}" for fact in facts if fact))
+    if about.steps:
+        commands = [f"$ {step.command}  # {step.label}" for step in about.steps]
+        parts += [text(where_to_run(campaign)), fenced(commands, "console")]
+    return "\n\n".join(filter(None, parts))

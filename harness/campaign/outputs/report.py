@@ -1,0 +1,149 @@
+"""The report of a campaign: `report.html`, `summary.json` and `junit.xml` in its folder.
+
+All three are views of `harness.campaign.analysis.results`, and are replaced atomically, so you can read them while it
+runs.
+"""
+
+from __future__ import annotations
+
+import math
+import shlex
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.campaign.analysis import failure_details, untested
+from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.results import CampaignResults, read
+from onethrone.harness.campaign.analysis.totals import TIME_UP
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.outputs import figures, junit, summary_file
+from onethrone.harness.campaign.planning.preference import PairCounts
+from onethrone.harness.campaign.retention import SLOWEST
+from onethrone.harness.common import files
+from onethrone.harness.report.formatting import duration, thousands, visible
+from onethrone.harness.report.next_steps import where_to_run
+from onethrone.harness.report.outputs.standalone_page import StandalonePage
+from onethrone.harness.results.folder import resolve
+from onethrone.nemesis.faults import kind_noun
+
+CHARTED_MIN = 20
+"""Up to this number of runs, their list says more than a chart over time."""
+
+
+class SystemView(NamedTuple):
+    """All that the page shows of one system."""
+
+    result: SystemResult
+    release: str
+    """Its version."""
+    words: Vocabulary
+    covered: Coverage
+    failure: str
+    """The id of its worst failure's card; empty if it has none."""
+    slots: list[figures.Slot]
+    overall: figures.Times
+    elections: list[figures.Times]
+    slowest: list[dict[str, Any]]
+    by_target: figures.Matrix
+    by_state: figures.Matrix
+    growth_curve: str
+    untried: list[str]
+    longest_runs: dict[str, str]
+    """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
+    limited_run: str
+    """The same for the longest overlap that no lease can prevent."""
+
+
+def write(campaign: Path) -> None:
+    """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
+    results = read(campaign)
+    summary = summary_file.summary(results)
+    page = _PAGE.render(_view(results, summary))
+    files.write_atomically(campaign / "report.html", page.encode("utf-8", errors="replace"))
+    files.write_atomically(
+        campaign / "summary.json", msgspec.json.format(msgspec.json.encode(summary), indent=1) + b"\n"
+    )
+    files.write_atomically(campaign / "junit.xml", junit.junit(results))
+
+
+def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
+    """The data of the page: the summary, and what is only drawn."""
+    campaign, verdict = results.folder, results.verdict
+    return summary | {
+        "verdict": verdict,
+        "systems": [_system(results, system, summary) for system in verdict.systems],
+        "failures": results.failures,
+        "names": results.names,
+        "known_errors": results.known_errors,
+        "time_up": TIME_UP,
+        "time_axis": figures.time_axis(results),
+        "charted": results.totals.overall.runs > CHARTED_MIN,
+        "rows": results.outcomes.rows[::-1],
+        "resume": shlex.join(["onethrone", "campaign", "--resume", str(resolve(campaign))]),
+        "where_to_run": where_to_run(campaign),
+        "gaps": untested.by_label(results.gaps),
+        "stays_fast": any(gap.why == untested.TOO_SHORT for gap in results.gaps),
+        "unknown_runs": results.totals.overall.unknown - results.totals.overall.harness,
+        "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
+    }
+
+
+def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
+    campaign, plan, verdict = results.folder, results.plan, results.verdict
+    total = results.outcomes.of(system.target)
+    covered, words = total.coverage, total.words
+    pairs = results.totals.pairs[system.target] if system.growth else PairCounts()
+    cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if system.target in failure.targets)
+    slowest = [
+        slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
+        for slow in summary["slowest"]
+        if slow["target"] == system.target
+    ]
+    targets = tuple(target for target in plan.targets if target.name == system.target)
+    kinds = msgspec.structs.replace(plan, targets=targets).kinds()
+    return SystemView(
+        system,
+        total.system.partition(" ")[2],
+        words,
+        covered,
+        next(cards, "") if system.counts.invalid else "",
+        figures.slots(results, system),
+        figures.times(covered.without_leader()),
+        figures.elections(covered),
+        slowest[:SLOWEST],
+        figures.by_target(covered, words),
+        figures.by_state(covered, pairs.drawable, words),
+        figures.growth_curve(pairs),
+        figures.untried(covered, [kind for kind in kinds if kind not in system.untestable.faults], words),
+        {name: failure_details.kept(campaign, folder) for name, (_, folder) in total.longest.items()},
+        failure_details.kept(campaign, system.counts.limited.folder),
+    )
+
+
+def _shade(count: int) -> int:
+    """How dark a cell with this count is, from 0 to 5."""
+    return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
+
+
+def page_of(template: str) -> StandalonePage:
+    """A template of this package, with the morning page's style and filters."""
+    return StandalonePage(
+        "onethrone.harness.campaign.outputs",
+        template,
+        "morning.css",
+        duration=lambda s: duration(round(s * 1e9)),
+        ms=lambda ms: duration(round(ms * 1e6)),
+        thousands=thousands,
+        visible=visible,
+        shade=_shade,
+        noun=kind_noun,
+        shape=figures.describe_shape,
+        side=figures.describe_side,
+        time_of_day=summary_file.time_of_day,
+    )
+
+
+_PAGE = page_of("morning.html")

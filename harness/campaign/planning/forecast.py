@@ -1,0 +1,239 @@
+"""What a campaign will run, and about how often.  Nothing here touches a host, a file or the network.
+
+The model.  A run on hosts takes the length of its schedule, and `OVERHEAD_S` more.  Each ensemble works through its
+turns (`harness.campaign.planning.rotation`) until the next run no longer fits.  A canary takes the first run.
+Labs side by side multiply the runs, if the plan gives their number.  Otherwise the figures are those of each lab.
+The forecast is for a campaign in which nothing fails: shrinking a failure on hosts takes time from the later runs.
+
+Example: in 10 minutes, one ensemble makes 8 runs of 60 s, so three targets get 3, 3 and 2.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator
+from itertools import accumulate
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
+from onethrone.checker.plural import plural
+from onethrone.checker.summary import Untestable
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning import rotation
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
+from onethrone.harness.common import durations
+from onethrone.harness.hosts.provision.registry import is_lab
+from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
+from onethrone.harness.systems import registry
+from onethrone.nemesis.faults import BACKENDS, KINDS, default_kinds
+from onethrone.nemesis.kinds.backends import RESOLVER
+
+
+class TargetForecast(msgspec.Struct, frozen=True):
+    """What one target will get."""
+
+    name: str
+    runs: int
+    run_s: float
+    """The length of each one's schedule."""
+    first_done_s: float
+    """When its first run on hosts ends, in seconds of the campaign."""
+    hosts: list[str]
+    servers: list[int]
+    fault_sets: dict[str, list[str]]
+    """The kinds in each of its fault sets.  The campaign leaves out those that its hosts turn out to lack."""
+    left_out: dict[str, str]
+    """The kinds of these sets that it cannot have, each with the reason."""
+    judged: list[str]
+    unjudged: dict[str, str]
+    """The promises that cannot make one of its runs fail, each with the reason."""
+    stores: int | None = None
+    """With a lease, how many of its servers are the store.  The others are candidates."""
+    uncommon: list[str] = []
+    """The kinds of its fault sets that need something that most hosts lack, such as a power command."""
+    per_lab: bool = False
+    """Whether `runs` is the figure of one lab, of as many as the machine will carry."""
+
+
+class Forecast(msgspec.Struct, frozen=True):
+    """What a campaign of `length_s` seconds will do."""
+
+    length_s: float
+    targets: list[TargetForecast]
+    canary: str
+    """The planted bug that runs first; empty if no target is our own server."""
+    shrink_each_s: float
+    shrink_all_s: float
+    """The most time for rerunning and shrinking on hosts: for each failure, and for all failures of an ensemble."""
+
+
+def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
+    """The forecast for a plan that was loaded."""
+    lengths_s = plans.run_lengths_s(plan)
+    runs: Counter[str] = Counter()
+    first_done_s: dict[str, float] = {}
+    canary_due = True
+    for ensemble in plan.hosts.ensembles:
+        turns = rotation.turns(plan, ensemble)
+        ours = next((target for target in turns if _is_simulated(target)), None)
+        start_s = lengths_s[ours.name] + OVERHEAD_S if ours and canary_due else 0.0
+        canary_due = canary_due and not ours
+        ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
+        rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
+        for target, end_s in zip(turns, ends_s, strict=True):
+            runs[target.name] += (int(rounds) + (end_s <= rest_s)) * _labs(plan, ensemble)
+            first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
+    targets = [
+        _of_target(plan, target, runs[target.name], lengths_s[target.name], first_done_s[target.name])
+        for target in plan.targets
+    ]
+    shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
+    canary = plan.canary.bug if any(map(_is_simulated, plan.targets)) else ""
+    return Forecast(length_s, targets, canary, min(shrink_s, plan.shrink.limit_s), shrink_s)
+
+
+def _labs(plan: CampaignPlan, ensemble: str) -> int:
+    """How many copies of this ensemble are sure to run side by side."""
+    local = plans.local_ensembles(plan)
+    return max(1, (plan.hosts.jobs or 1) // len(local)) if ensemble in local else 1
+
+
+def _is_simulated(target: Target) -> bool:
+    return registry.is_simulated(target.system_name)
+
+
+def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float) -> TargetForecast:
+    sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
+    run = plans.any_run(plan, target)
+    has_lease = registry.is_lease(target.system)
+    election = THROUGH_LEASE if has_lease else AMONG_SERVERS
+    fault_sets, left_out = _fault_sets(plan, target, run)
+    unjudged = run_schedule.untestable(run, system_of(run), ensemble_of(run)).promises if run else {}
+    return TargetForecast(
+        target.name,
+        runs,
+        run_s,
+        first_done_s,
+        hosts=[ensemble for ensemble in plan.hosts.ensembles if sizes[ensemble]],
+        servers=sorted(set().union(*sizes.values())),
+        fault_sets=fault_sets,
+        left_out=left_out,
+        judged=[promise for promise in catalog.promises_of(election) if promise not in unjudged],
+        unjudged=unjudged,
+        stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
+        uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],
+        per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
+    )
+
+
+def _uncommon(run: Plan, kinds: set[str]) -> list[str]:
+    system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
+    usual_host |= {RESOLVER.name: ""} if is_lab(host_spec(run.hosts)) else {}
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system)
+    return [kind for kind in run_schedule.impossible_kinds(system, capabilities) if kind in kinds]
+
+
+def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[dict[str, list[str]], dict[str, str]]:
+    """The kinds that remain of each fault set, and those that remain in none, each with the reason."""
+    impossible, usual = {}, default_kinds()
+    if run is not None:
+        system = system_of(run)
+        impossible = dict.fromkeys(plan.hosts.unsupported_faults, plans.HOSTS_CANNOT)
+        impossible |= run_schedule.impossible_kinds(system, run_schedule.perfect_capabilities(host_names(run), system))
+        usual = run_schedule.usual_kinds(system, plans.draws_changes(plan, target, run))
+    unsupported = plans.unsupported_faults(plan, target) | impossible
+    wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
+    remaining = {
+        name: [kind for kind in kinds if kind not in (unsupported if plan.fault_sets[name] else impossible)]
+        for name, kinds in wanted.items()
+    }
+    gone = set().union(*wanted.values()).difference(*remaining.values())
+    return remaining, {kind: unsupported[kind] for kind in KINDS if kind in gone}
+
+
+def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
+    """By target, what its runs on hosts cannot test."""
+    targets = (_of_target(plan, target, 0, 0, 0) for target in plan.targets)
+    return {target.name: Untestable(target.left_out, target.unjudged) for target in targets}
+
+
+def kinds(plan: CampaignPlan) -> dict[str, list[str]]:
+    """By target, the kinds of fault that its runs draw from."""
+    fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
+    return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
+
+
+def drawable(plan: CampaignPlan) -> dict[str, dict[str, list[str]]]:
+    """By target and fault set, the pairs at which its runs on hosts can aim.  Those with a planted bug count none."""
+    pairs: dict[str, dict[str, list[str]]] = {}
+    for target in plan.targets:
+        if not target.ensemble.bug and (run := plans.any_run(plan, target)):
+            system = system_of(run)
+            rules, value = rules_of(system), run_schedule.run_op_value(run, system, ensemble_of(run))
+            for name, kinds in _fault_sets(plan, target, run)[0].items():
+                of_set = plans.run_plan(plan, run.hosts, target, name, 0, plan.name)
+                pairs.setdefault(target.name, {})[name] = list(map(str, rules.drawable(of_set, kinds, value)))
+    return pairs
+
+
+def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
+    """Such as "kill, pause: WHY"."""
+    for why in dict.fromkeys(reasons.values()):
+        yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
+
+
+def refuse_if_too_short(expected: Forecast) -> None:
+    """Raise UsageError if a target would get no run on its hosts."""
+    late = [target for target in expected.targets if not target.runs]
+    if late:
+        needed_s = 60 * math.ceil(max(target.first_done_s for target in late) / 60)
+        raise UsageError(
+            "\n".join(
+                f"{target.name} would get no run on hosts in {durations.text(expected.length_s)}: "
+                f"its first one would end after about {durations.text(target.first_done_s)}"
+                for target in late
+            ),
+            remedy=f"Give --for {needed_s // 60}m or more, or shorten the runs with --time-limit"
+            + (", or test fewer systems." if len(expected.targets) > 1 else "."),
+        )
+
+
+def summary(target: TargetForecast) -> str:
+    """One line: "etcd: about 400 runs of 60 s on lab:5"."""
+    on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
+    on_hosts += ", times the labs that this machine carries" if target.per_lab else ""
+    return f"{target.name}: {on_hosts}"
+
+
+def describe(expected: Forecast) -> Iterator[str]:
+    """The lines that `--dry-run` prints."""
+    yield f"In {durations.text(expected.length_s)}, if nothing fails:"
+    for target in expected.targets:
+        yield ""
+        yield summary(target)
+        sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
+        yield f"  servers: {sizes}" if target.stores is None else f"  candidates: {sizes}; stores: {target.stores}"
+        for name, kinds in target.fault_sets.items():
+            yield f"  fault set {name}: {', '.join(kinds)}"
+        yield from (f"  without {line}" for line in _by_reason(target.left_out))
+        if target.uncommon:
+            yield f"  only if the hosts can do them, and many cannot: {', '.join(target.uncommon)}"
+        yield f"  judges: {', '.join(target.judged) or 'nothing'}"
+        yield from (f"  does not judge {line}" for line in _by_reason(target.unjudged))
+    yield ""
+    if expected.canary:
+        yield f"The canary, our own server with the planted bug {expected.canary}, runs first."
+    if expected.shrink_all_s:
+        yield (
+            f"A failure is run again and shrunk on its hosts: for up to {durations.text(expected.shrink_each_s)} each, "
+            f"and {durations.text(expected.shrink_all_s)} in all."
+        )
+    yield "This was a dry run. The campaign first checks which faults the hosts can do, and that the servers start."

@@ -1,0 +1,171 @@
+"""Checks a campaign's hosts and systems before it starts, so that you learn of problems at once, not the next morning.
+
+1.  Each ensemble is created or connected and inspected as for a run, once for each set of ports that the plan's targets
+    use. That also shows which kinds of fault its hosts cannot do.
+2.  Each system other than our own server gets a run without faults. That downloads its release, and shows that its
+    program is installed, that its servers elect a leader, and that we understand their logs.
+
+An ensemble that is lost later makes the campaign unknown (`harness.campaign.analysis.verdict`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
+from onethrone.harness.common.progress import Progress, working
+from onethrone.harness.common.terminal import printable
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import host_names, system_of
+from onethrone.harness.runs import consent
+from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_kinds
+from onethrone.harness.series.child import last_line
+from onethrone.harness.series.runner import JOURNAL, RUNS, Series
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import ServerPort
+from onethrone.nemesis.faults import BACKENDS, KINDS
+from onethrone.nemesis.schedule import Schedule
+
+USUALLY_S = 10.0
+"""About how long each check takes."""
+LINE_MAX = 200
+"""Maximum number of characters of a log line that an error quotes."""
+
+
+def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
+    """Check every ensemble.  Returns the kinds of fault in the plan that some host cannot do, each with the reason.
+
+    Raises UsageError with everything that makes an ensemble unusable, one problem per line.
+    """
+    consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
+    errors: list[UsageError] = []
+    lacking: dict[str, str] = {}
+    for ensemble in dict.fromkeys(plan.hosts.ensembles):
+        log(f"checking the hosts of {ensemble}")
+        try:
+            with working(f"checking {ensemble}", usually_s=USUALLY_S):
+                lacking |= _check_ensemble(plan, ensemble)
+        except (UsageError, HostError) as error:
+            errors.append(_located(f"[hosts] ensembles: {ensemble}", error))
+    _refuse(errors)
+    return lacking
+
+
+def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
+    """See `check`.  Raises UsageError and HostError."""
+    seen: dict[tuple[ServerPort, ...], Capabilities] = {}
+    lacking: dict[str, str] = {}
+    for target in (target for target in plan.targets if runs_on(plan, target, ensemble)):
+        runs = [run_plan(plan, hosts_of(plan, ensemble), target, name, 0, "") for name in fault_sets_of(plan, target)]
+        system = system_of(runs[0])
+        ports = tuple(system.profile().ports)
+        if ports not in seen:
+            with open_cluster(runs[0], Progress(quiet=True)) as cluster:
+                seen[ports] = cluster.capabilities
+        for run in runs:
+            kinds = run.nemesis.kinds or usual_kinds(system)
+            reasons = dict(_lacking(kinds, seen[ports]))
+            if len(reasons) == len(set(kinds)):
+                raise UsageError("\n".join(reasons.values()), remedy="Leave out the fault set that has only these.")
+            lacking |= reasons
+    return lacking
+
+
+def _lacking(kinds: Sequence[str], capabilities: Capabilities) -> Iterator[tuple[str, str]]:
+    for kind in kinds:
+        for host, of_host in capabilities.items():
+            if why := KINDS[kind].why_not({**dict.fromkeys(BACKENDS, ""), **of_host}):
+                yield kind, f"{host} cannot do {kind}: {why}"
+
+
+def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None]) -> None:
+    """Give each target that is not our own server a run without faults, on each of its ensembles.
+
+    Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
+    """
+    errors, with_twin = [], {target.twin_of for target in plan.targets}
+    for ensemble in dict.fromkeys(plan.hosts.ensembles):
+        for target in (target for target in plan.targets if target.name not in with_twin):  # the twin stands for both
+            if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
+                log(f"checking that {target.name} starts on {ensemble}")
+                try:
+                    with _scratch_folder(results) as folder, working(f"starting {target.name}", usually_s=USUALLY_S):
+                        _start(plan, target, ensemble, folder)
+                except (UsageError, HarnessError) as error:
+                    errors.append(_located(f"{target.name} cannot run on {ensemble}", error))
+    _refuse(errors)
+
+
+def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> None:
+    """Raises UsageError or HarnessError.  A broken promise is no error: the campaign will report it."""
+    hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
+    run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
+    no_faults = Schedule(
+        seed=0,
+        servers=len(host_names(run)),
+        duration_s=1.0,
+        warm_up_s=0.0,
+        majority_at_s=0.0,
+        full_recovery_at_s=0.0,
+        faults=(),
+    )
+    with Series(folder, "check", Progress(quiet=True)) as series:
+        record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
+    if record.failure and not record.broken:
+        lines = [record.failure, _last_logged_line(folder / record.run)]
+        raise UsageError("\n".join(filter(None, lines)), remedy=record.remedy)
+
+
+def _last_logged_line(run: Path) -> str:
+    """How a server's log ends, which usually says why it did not start; empty if none has any line."""
+    for log in sorted(path for path in run.glob("*/*") if path.suffix in (".log", ".out")):
+        if line := last_line(log):
+            return f"{log.relative_to(run)} ends with: {printable(line[:LINE_MAX])}"
+    return ""
+
+
+@contextlib.contextmanager
+def _scratch_folder(results: Path) -> Iterator[Path]:
+    """A folder in the results.  It stays only after an error, and only if it has a run whose logs may explain it."""
+    existed = os.path.exists(results)
+    try:
+        results.mkdir(parents=True, exist_ok=True)
+        folder = Path(tempfile.mkdtemp(prefix="check-", dir=results)).resolve()
+    except OSError as error:
+        raise UsageError(f"{results}: no run can be saved there: {error.strerror}") from None
+    keep = False
+    try:
+        yield folder
+    except (UsageError, HarnessError):
+        keep = any(folder.glob(f"{RUNS}/*/*/history.jsonl"))
+        (folder / JOURNAL).unlink(missing_ok=True)  # nothing resumes it
+        raise
+    finally:
+        if not keep:
+            shutil.rmtree(folder, ignore_errors=True)
+        if not existed:
+            with contextlib.suppress(OSError):  # it may hold this run, or another command's
+                results.rmdir()
+
+
+def _located(where: str, error: UsageError | HarnessError) -> UsageError:
+    """The error with its place at the start of each line."""
+    if isinstance(error, UnusableHosts):
+        problems = error.problems
+    else:
+        problems = (f"{error.host}: {error.message}" if isinstance(error, HostError) else error.message).splitlines()
+    return UsageError("\n".join(f"{where}: {problem}" for problem in problems), remedy=error.remedy)
+
+
+def _refuse(errors: Sequence[UsageError]) -> None:
+    if errors:
+        remedies = dict.fromkeys(line.strip() for error in errors for line in error.remedy.splitlines() if line.strip())
+        raise UsageError("\n".join(error.message for error in errors), remedy="\n  ".join(remedies))

@@ -1,0 +1,808 @@
+"""The plan of a campaign: what runs where, for how long, and what is kept, as one TOML file.
+
+A plan names *targets* (a system under test and its ensembles), *fault sets* (kinds of fault to draw from), and workers
+(ensembles of hosts). Every run takes one target, one size, one fault set and one seed; its own
+plan (`harness.plan.schema.Plan`) is built from these. Every key has a default, and some defaults follow the
+target's system: its name, its fault sets, and the length of its runs.
+
+    name = "nightly"
+    length = "8h"
+
+    [hosts]
+    ensembles = ["lab:5", "lab:3"]        # two ensembles, in parallel
+
+    [[targets]]
+    system = "etcd"
+    servers = [5, 3]
+
+`harness.campaign.planning.plan_template` has a plan with every key.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from itertools import chain, count
+from pathlib import Path
+from typing import Annotated, ClassVar, Final, Literal
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.checker import synonyms
+from onethrone.checker.schema import KnownLimit
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, toml
+from onethrone.harness.common.toml import Document, KeyPath, Problem, did_you_mean
+from onethrone.harness.hosts import STATE_DIRECTORY
+from onethrone.harness.hosts.provision import registry as provisioners
+from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import checks, custom, generator, toml_document, trust
+from onethrone.harness.plan.file import independent
+from onethrone.harness.plan.hosts import address_problems, on_hosts
+from onethrone.harness.plan.options import (
+    DAY_S,
+    WEEK_S,
+    BoundsPlan,
+    EnsemblePlan,
+    HealAfter,
+    MaxDown,
+    NemesisPlan,
+    Probability,
+    Seed,
+    Speedup,
+    TimePlan,
+    WorkloadPlan,
+)
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of, time_limit_s, usual_hosts
+from onethrone.harness.results.best_effort import warn
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.interface import SystemSettings
+from onethrone.nemesis import member_rounds
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds, kind_hint
+from onethrone.nemesis.limits import Limits
+from onethrone.node import bugs
+
+PLAN = "campaign.toml"
+"""The plan in a campaign's folder."""
+
+VALID, VIOLATION = "valid", "violation"
+"""What a target may expect."""
+
+NAME_MAX, SHARE_MAX = 40, 1000
+_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_MAX - 1}}}")
+_A_NAME = f"a name of at most {NAME_MAX} letters, digits, '.', '_' and '-'"
+LENGTH_MAX_S = 30 * 86_400
+COMBINATIONS_MAX = 5000
+"""Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
+RECOVERIES_PER_RUN = 4
+"""A run's default length is at least this many recovery phases, so that half of it is left for faults."""
+FaultSets = dict[str, tuple[str, ...]]
+REFUSALS: FaultSets = {"refusals": ("refuse",)}
+"""A default fault set for candidates.  Among other faults, an overlap after a silent cut would hide one after these."""
+MEMBERS: FaultSets = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
+"""A default fault set for systems whose members can change, on hosts that are made for each run."""
+
+Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
+
+
+class HostsSection(msgspec.Struct, frozen=True):
+    """`[hosts]`: where runs on hosts take place."""
+
+    ensembles: tuple[str, ...] = ("lab:5",)
+    """Ensembles that run in parallel: "lab:N", or host names separated by commas."""
+    jobs: Annotated[int, Meta(ge=1, le=1024)] | None = None
+    """Number of labs side by side, for all ensembles together.  None: as many as this machine carries."""
+    ssh_config: str = ""
+    allowed: tuple[str, ...] = ()
+    """Your own hosts that faults may hit."""
+    allow_host_clock: bool = False
+    """Whether faults may set the hosts' own clocks."""
+    max_down: MaxDown | None = None
+    never: tuple[str, ...] = ()
+    """What faults may hit: see `harness.plan.options.NemesisPlan`."""
+    unsupported_faults: tuple[str, ...] = ()
+    """Kinds of fault that these hosts cannot do, and that are left out of fault sets.  The campaign finds them."""
+    network: str = ""
+    """The network in which hosts that exist reach each other; empty: it is found by trying."""
+    addresses: dict[str, str] = msgspec.field(default_factory=dict)
+    """By host, the address that its peers use."""
+    ssh: SshTransport = "paramiko"
+    directory: str = STATE_DIRECTORY
+
+
+class Target(msgspec.Struct, frozen=True):
+    """`[[targets]]`: a system under test, and the ensembles that it forms."""
+
+    name: str = "plain"
+    """In a file that names its system, the default is the system's name."""
+    share: Annotated[int, Meta(ge=1, le=SHARE_MAX)] = 1
+    """How often it runs, relative to the shares of other targets."""
+    system: str = registry.DEFAULT
+    system_settings: SystemSettings | None = None
+    """The system's own settings; None if all have their defaults."""
+    systems: dict[str, str] = msgspec.field(default_factory=dict)
+    """By host, the system of its server, where that is not `system`."""
+    servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
+    """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for.  With a lease they count
+    the store and the candidates, and the default in a file has room for three candidates."""
+    fault_sets: tuple[str, ...] = ()
+    """Names of fault sets; empty is all of them.  Kinds that the system cannot have are left out of each."""
+    limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
+    """The length of its runs on hosts.  None: the plan's, or else what the system needs."""
+    speedup: Speedup | None = None
+    """The factor by which its timeouts are divided.  None: 1, and a new campaign adds a fast twin (`fast_targets`)."""
+    twin_of: str | None = None
+    """For a fast twin, the name of its original.  A short campaign lacks that target."""
+    ensemble: EnsemblePlan = EnsemblePlan()
+    workload: WorkloadPlan = WorkloadPlan()
+    promises: tuple[str, ...] | None = None
+    """Custom promises."""
+    known_limits: tuple[KnownLimit, ...] | None = None
+    bounds: BoundsPlan = BoundsPlan()
+    expect: str = VALID
+    """The expected result of its runs: "valid", or "violation" if they are meant to fail."""
+
+    @property
+    def is_fast(self) -> bool:
+        """Whether its timeouts are shorter than the user's own."""
+        return (self.speedup or 1) > 1
+
+    @property
+    def original(self) -> str:
+        """The name under which its runs at the user's own settings count."""
+        return self.twin_of or (f"{self.name}+own" if self.is_fast else self.name)
+
+    @property
+    def system_name(self) -> str:
+        """The name of its system; of all of them, in a mixed ensemble."""
+        return mixed.name({self.system, *self.systems.values()})
+
+
+class Canary(msgspec.Struct, frozen=True):
+    """A planted bug that tests the harness.  Until it is detected, the verdict is unknown at best."""
+
+    bug: str = "half-quorum"
+    system: ClassVar[str] = "onethrone"
+    """The system whose servers can have it."""
+    every: Annotated[int, Meta(ge=1, le=10**9)] = 100
+    """Number of runs between two canaries.  The canary also runs first, until it is detected."""
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
+
+
+class Deadlines(msgspec.Struct, frozen=True):
+    """Seconds after which a child process is stopped."""
+
+    hosts_s: Deadline = 180.0
+    """To create, inspect and connect the hosts."""
+    slack_s: Deadline = 60.0
+    """Added to the planned length of each phase of a run."""
+    end_s: Deadline = 60.0
+    """From SIGTERM, after which a run heals its hosts and is judged, to SIGKILL."""
+    judge_s: Deadline = 600.0
+    replay_s: Deadline = 600.0
+    shrink_s: Deadline = 600.0
+
+
+class Shrink(msgspec.Struct, frozen=True):
+    """`[shrink]`: the time that hosts may spend on rerunning and shrinking failures that the simulator cannot."""
+
+    share: Annotated[float, Meta(ge=0, le=1)] = 0.5
+    """For all failures together, as a share of the campaign's length; 0: nothing is shrunk on hosts."""
+    limit_s: Annotated[float, Meta(gt=0, le=DAY_S)] = 1800.0
+    """For each failure."""
+
+
+class Budget(msgspec.Struct, frozen=True):
+    """Limits on disk use."""
+
+    disk_mb: Annotated[float, Meta(ge=1, le=1e9)] = 20_000.0
+    """For all that it keeps."""
+    free_mb: Annotated[float, Meta(ge=0, le=1e9)] = 1_000.0
+    """To be left free on the disk."""
+
+
+class Retention(msgspec.Struct, frozen=True):
+    """How many runs are kept.  Those that the morning page points to stay in any case (`campaign.retention`)."""
+
+    passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
+    """Passing runs on hosts, each with its report, but without logs and journals."""
+    failing: Annotated[int, Meta(ge=1, le=1000)] = 10
+    """Whole runs on hosts, for each failure of a target, and for each way in which its runs were unknown."""
+
+
+FIRST_FAILURE: Final = "first-failure"
+END: Final = "end"
+
+
+class Notify(msgspec.Struct, frozen=True):
+    """A webhook (`harness.campaign.outputs.webhook`)."""
+
+    url: str = ""
+    """Empty: none.  `$NAME` is taken from the environment, which keeps a secret out of the results."""
+    on: tuple[Literal["first-failure", "end"], ...] = (FIRST_FAILURE, END)
+
+
+class CampaignPlan(msgspec.Struct, frozen=True):
+    """The plan of a campaign."""
+
+    name: str = "campaign"
+    seed: Seed = 0
+    """The first seed; each run takes the next."""
+    length: str = "8h"
+    hosts: HostsSection = HostsSection()
+    fault_sets: dict[str, tuple[str, ...]] = msgspec.field(
+        default_factory=lambda: {
+            "all": (),
+            "crashes": ("kill", "stop", "host-kill", "pause"),
+            "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
+            "time": ("clock", "pause", "kill"),
+        }
+    )
+    """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
+    targets: tuple[Target, ...] = (Target(),)
+    time: TimePlan = TimePlan()
+    heal_after_s: HealAfter = 30.0
+    triggers: Probability = 0.0
+    """Of runs on hosts: see `harness.plan.options.NemesisPlan`."""
+    canary: Canary = Canary()
+    shrink: Shrink = Shrink()
+    deadlines: Deadlines = Deadlines()
+    budget: Budget = Budget()
+    retention: Retention = Retention()
+    notify: Notify = Notify()
+    report_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 60.0
+    """Seconds between updates of the report while the campaign runs."""
+    fail_on_reported_errors: bool = False
+    """Whether the campaign is invalid when servers themselves reported errors, though no promise was broken."""
+
+    @property
+    def length_s(self) -> float:
+        return seconds_of(self.length, "length")
+
+    def to_toml(self) -> str:
+        return toml_document.dumps(self)
+
+    @property
+    def all_targets(self) -> tuple[Target, ...]:
+        """The targets, and the originals that the plan lacks.  Only confirmations count for those (`fast_findings`)."""
+        names = {target.name for target in self.targets}
+        lacking = {target.original: target for target in self.targets if target.original not in names}
+        own = {"speedup": None, "twin_of": None, "limit_s": None}
+        return *self.targets, *(msgspec.structs.replace(fast, name=name, **own) for name, fast in lacking.items())
+
+    def target(self, name: str) -> Target:
+        return next(target for target in self.all_targets if target.name == name)
+
+    def kinds(self) -> list[str]:
+        """Every kind of fault that a run without a planted bug may draw."""
+        bug_free = [target for target in self.targets if not target.ensemble.bug]
+        named = {
+            k
+            for target in bug_free
+            for fault_set in fault_sets_of(self, target)
+            for k in (self.fault_sets[fault_set] or default_kinds())
+        }
+        return [kind for kind in KINDS if kind in named and kind not in self.hosts.unsupported_faults]
+
+
+def seconds_of(text: str, where: str) -> float:
+    """Seconds of a length of time such as "90s", "30m", "8h", "2d".  Raises UsageError."""
+    length_s = durations.duration_s(text, where)
+    if length_s > LENGTH_MAX_S:
+        raise UsageError(f"{where} {text}: 30d at most")
+    return length_s
+
+
+def read(path: Path) -> CampaignPlan:
+    """Read a plan as data, whoever wrote it: nothing is imported, downloaded or executed.  Raises UsageError.
+
+    Its systems are not checked.  A plan that is to be run comes from `load`.
+    """
+    unreadable: list[Problem] = []
+    document = toml_document.read(path, CampaignPlan)
+    plan = toml_document.decode(_without_simulator(document), CampaignPlan, unreadable, as_data=True)
+    toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
+    return plan
+
+
+def load(
+    path: Path,
+    trusted: trust.Trust = trust.NO_TRUST,
+    *,
+    resumed: Path | None = None,
+    changes: Document | None = None,
+    describe: Callable[[str], str] = str,
+) -> CampaignPlan:
+    """Read a plan in order to run it, with the keys of `changes` in place of its own, and check all of it.
+
+    `describe` replaces each system, such as a Compose file with its complete system file.  See `trust.admit` for the
+    other arguments.  Raises UsageError with everything that is wrong, one problem a line.
+    """
+    remedy = f"`onethrone campaign --init {path} --system NAME` writes one."
+    parsed = toml_document.read(path, CampaignPlan, remedy)
+    document = trust.admit(path, parsed, trusted, resumed=resumed)
+    _check_needs_no_simulator(document, path)
+    document = _without_simulator(document)
+    for key, value in (changes or {}).items():
+        old = document.get(key)
+        document[key] = old | value if isinstance(old, dict) else value
+    toml_document.rename_systems(document, describe)
+    return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
+
+
+def _check_needs_no_simulator(document: Document, path: Path) -> None:
+    """Refuse a plan of version 0.4 that keeps a target off the hosts, and warn of one that also simulates."""
+    _, *targets = toml_document.system_tables(document)
+    for number, target in enumerate(targets, 1):
+        if isinstance(places := target.get("on"), list) and "hosts" not in places:
+            remedy = "Remove this key, or use `onethrone simulate`."
+            raise UsageError("campaigns run only on hosts", where=f"{path}: [targets {number}] on", remedy=remedy)
+    if isinstance(simulator := document.get("simulator"), dict) and simulator.get("processes") != 0:
+        warn(f"{path}: [simulator] is ignored, because campaigns run only on hosts; use `onethrone simulate`")
+
+
+def _without_simulator(document: Document) -> Document:
+    """Remove the keys for simulated runs, which version 0.4 saved in every plan."""
+    _, *targets = toml_document.system_tables(document)
+    for table, key in (
+        (document, "simulator"),
+        (document.get("deadlines"), "seed_s"),
+        (document.get("retention"), "failing_seeds"),
+        *((target, "on") for target in targets),
+    ):
+        if isinstance(table, dict):
+            table.pop(key, None)
+    return document
+
+
+def from_document(document: Document, path: Path | None = None, *, limit_is_option: bool = False) -> CampaignPlan:
+    """The plan of a parsed file, with the defaults that follow from its systems.  Raises UsageError.
+
+    `limit_is_option`: `[time] limit_s` came from --time-limit, so errors name that.
+    """
+    unreadable: list[Problem] = []
+    plan = toml_document.decode(document, CampaignPlan, unreadable)
+    if path and plan.hosts.ssh_config:
+        plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
+    plan = _with_defaults(plan, document)
+    toml.refuse(path or "", [*unreadable, *independent(unreadable, _problems(plan))])
+    plan = msgspec.structs.replace(plan, targets=tuple(_fitted(plan, target) for target in plan.targets))
+    toml.refuse(
+        path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
+    )
+    return plan
+
+
+def with_hosts(plan: CampaignPlan, **keys: object) -> CampaignPlan:
+    """The plan with other values in `[hosts]`."""
+    return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, **keys))
+
+
+def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
+    """The hosts of a run on this ensemble: the first `servers` of them (all, if 0)."""
+    spec = spec_of(plan, ensemble)
+    section = plan.hosts
+    template = HostsPlan(
+        ssh=section.ssh,
+        directory=section.directory,
+        allowed=section.allowed,
+        network=section.network,
+        addresses=section.addresses,
+    )
+    hosts = on_hosts(template, spec.first(servers) if servers else spec)
+    return msgspec.structs.replace(hosts, allow_host_clock=section.allow_host_clock)
+
+
+def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
+    """The hosts of an ensemble.  Raises UsageError."""
+    spec = provisioners.parse(ensemble)
+    if spec.provisioned or not plan.hosts.ssh_config:
+        return spec
+    return replace(spec, ssh_config=Path(plan.hosts.ssh_config))
+
+
+def local_ensembles(plan: CampaignPlan) -> list[str]:
+    """Those that are made on this machine, and so share its room for labs."""
+    return [ensemble for ensemble in plan.hosts.ensembles if provisioners.is_local(spec_of(plan, ensemble))]
+
+
+def with_consent(plan: CampaignPlan) -> CampaignPlan:
+    """The plan, with faults allowed on all of its hosts."""
+    specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
+    allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
+    return with_hosts(plan, allowed=allowed)
+
+
+def with_limits(plan: CampaignPlan, limits: Limits) -> CampaignPlan:
+    """The plan with these limits on top of its own, for its runs on hosts.  Raises UsageError."""
+    both = Limits(plan.hosts.max_down, plan.hosts.never).combined(limits)
+    hosts = msgspec.structs.replace(plan.hosts, max_down=both.max_down, never=both.never)
+    if hosts == plan.hosts:
+        return plan
+    plan = msgspec.structs.replace(plan, hosts=hosts)
+    toml.refuse("", _problems(plan))
+    return plan
+
+
+def capacity(plan: CampaignPlan, ensemble: str) -> int:
+    return len(spec_of(plan, ensemble).names)
+
+
+def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
+    """By target, the length of its runs on hosts."""
+    runs = {target.name: any_run(plan, target) for target in plan.targets}
+    return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
+
+
+def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
+    """The sizes in which a target runs on this ensemble of hosts."""
+    largest = capacity(plan, ensemble)
+    return [servers for servers in target.servers if servers <= largest]
+
+
+HOSTS_CANNOT = "the hosts cannot do it"
+
+
+def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
+    """The kinds of fault that a target's runs on hosts cannot have, each with the reason."""
+    run = any_run(plan, target)
+    return {} if run is None else _unsupported(plan, run)
+
+
+def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
+    reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, HOSTS_CANNOT)
+    with suppress(UsageError):  # `checks.problems` names it
+        system = system_of(run)
+        reasons |= checks.in_every_role(
+            system, {host: system.server(host).unsupported_faults for host in host_names(run)}
+        )
+        if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
+            reasons = dict.fromkeys(member_rounds.MEMBER_KINDS, why) | reasons
+        if system.profile().lease and _has_default_fault_sets(plan):
+            why = "not every candidate can have it; name it in [fault_sets] of your own to try"
+            not_for_candidates = [kind for kind in default_kinds() if Draw.CANDIDATES not in KINDS[kind].drawn]
+            reasons = dict.fromkeys(not_for_candidates, why) | reasons
+    return reasons
+
+
+def _has_default_fault_sets(plan: CampaignPlan) -> bool:
+    return plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS | MEMBERS).items()
+
+
+def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
+    """One of a target's runs on hosts, with any faults; None if it has none."""
+    for ensemble in plan.hosts.ensembles:
+        if sizes := sizes_on(plan, target, ensemble):
+            return _run_with_any_faults(plan, hosts_of(plan, ensemble, min(sizes)), target)
+    return None
+
+
+def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
+    """The plan of one run on hosts."""
+    run = _run_with_any_faults(plan, hosts, target)
+    kinds = plan.fault_sets[fault_set]
+    unsupported = _unsupported(plan, run) if kinds else {}
+    kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
+    if hosts.names and _has_changes(kinds):
+        run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
+    elif not kinds and draws_changes(plan, target, run):
+        run = run.with_key("hosts.spares", member_rounds.SPARES)
+    return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
+
+
+def _has_changes(kinds: Collection[str]) -> bool:
+    return any(kind in member_rounds.MEMBER_KINDS for kind in kinds)
+
+
+def draws_changes(plan: CampaignPlan, target: Target, run: Plan) -> bool:
+    """Whether the target's set of every kind changes members.  It does on made hosts, if another of its sets does."""
+    named = (plan.fault_sets.get(name, ()) for name in fault_sets_of(plan, target))
+    return bool(run.hosts.make) and any(map(_has_changes, named)) and _can_change_members(run)
+
+
+def _can_change_members(run: Plan | None) -> bool:
+    with suppress(UsageError):  # `checks.problems` names it
+        return run is not None and checks.has_changing_members(run, system_of(run))
+    return False
+
+
+def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
+    """These hosts, which exist, with the rest of their ensemble as spares."""
+    whole = next(hosts_of(plan, each) for each in plan.hosts.ensembles if hosts.names[0] in spec_of(plan, each).names)
+    return msgspec.structs.replace(whole, spares=len(whole.names) - len(hosts.names))
+
+
+def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:
+    return Plan(
+        system=target.system,
+        system_settings=target.system_settings,
+        hosts=msgspec.structs.replace(hosts, systems=target.systems),
+        ensemble=target.ensemble,
+        time=msgspec.structs.replace(
+            plan.time, limit_s=target.limit_s or plan.time.limit_s, speedup=target.speedup or 1.0
+        ),
+        nemesis=NemesisPlan(
+            heal_after_s=plan.heal_after_s,
+            triggers=plan.triggers,
+            max_down=plan.hosts.max_down,
+            never=tuple(name for name in plan.hosts.never if name in hosts.names),
+        ),
+        workload=target.workload,
+        promises=target.promises,
+        known_limits=target.known_limits,
+        bounds=target.bounds,
+    )
+
+
+def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
+    return target.fault_sets or tuple(plan.fault_sets)
+
+
+# ---- defaults that follow from a system ------------------------------------------------------------------------------
+
+
+def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
+    """Fill in the keys that the document leaves out.  The plan is not checked yet."""
+    _, *tables = toml_document.system_tables(document)
+    targets = list(plan.targets)
+    for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
+        name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
+        servers = target.servers if "servers" in table else _default_sizes(plan, target)
+        targets[index] = msgspec.structs.replace(target, name=name, servers=servers)
+    special = [{} if "fault_sets" in document else _special_fault_sets(plan, target) for target in targets]
+    usual = plan.fault_sets
+    plan = msgspec.structs.replace(plan, fault_sets=usual | {name: own[name] for own in special for name in own})
+    fitted = tuple(_with_useful_fault_sets(plan, each, usual | own) for each, own in zip(targets, special, strict=True))
+    return msgspec.structs.replace(plan, targets=fitted)
+
+
+def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
+    """A Compose file's members; or a store and three candidates, or as many as each ensemble has room for."""
+    with suppress(UsageError):  # `_problems` names it
+        usual = usual_hosts(target.system, target.system_settings)
+        if registry.is_compose(target.system):
+            return (usual,)
+        if usual:
+            sizes = {min(usual, capacity(plan, ensemble)) for ensemble in plan.hosts.ensembles}
+            return tuple(sorted(size for size in sizes if size >= usual - 1)) or (usual,)
+    return target.servers
+
+
+def _special_fault_sets(plan: CampaignPlan, target: Target) -> FaultSets:
+    """The default fault set that a target gets for its lease, or because its members can change."""
+    if registry.is_lease(target.system):
+        return REFUSALS
+    with suppress(UsageError):  # `_wrong_workers` names it
+        are_made = all(spec_of(plan, ensemble).provisioned for ensemble in plan.hosts.ensembles)
+        can_join = are_made and not registry.is_compose(target.system) and _can_change_members(any_run(plan, target))
+        return MEMBERS if can_join or MEMBERS.keys() & target.fault_sets else {}
+    return {}
+
+
+def system_label(system: str) -> str:
+    """A name for folders and reports, from that of a system, its file or its class."""
+    stem = Path(system.rpartition(":")[2]).name.removesuffix(registry.FILE)
+    return re.sub(r"[^A-Za-z0-9._-]+", "-", stem).strip("._-")[:30] or "system"
+
+
+def _default_name(target: Target, others: Collection[Target]) -> str:
+    """The system's name and release, with a number if another target has that name."""
+    version = getattr(target.system_settings, "version", "")
+    name = system_label(f"{system_label(target.system_name)}-{version or ''}")
+    taken = {other.name for other in others}
+    return next(free for free in chain([name], (f"{name}-{n}" for n in count(2))) if free not in taken)
+
+
+def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSets) -> Target:
+    """If the target names no fault sets, it gets those offered ones that are useful with the kinds that it can have.
+
+    A set is useless if none of its kinds remain, or if an intact set has all that do.
+    """
+    try:
+        unsupported = set(unsupported_faults(plan, target))
+    except UsageError:  # `_wrong_workers` names it
+        return target
+    left = {name: set(kinds) - unsupported for name, kinds in offered.items()}
+    whole = [name for name, kinds in offered.items() if unsupported.isdisjoint(kinds)]
+    useful = tuple(
+        name for name in left if name in whole or (left[name] and not any(left[name] <= left[other] for other in whole))
+    )
+    is_settled = target.fault_sets or len(useful) == len(plan.fault_sets)
+    return target if is_settled else msgspec.structs.replace(target, fault_sets=useful)
+
+
+def _fitted(plan: CampaignPlan, target: Target) -> Target:
+    """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
+    run = any_run(plan, target)
+    if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):  # theirs are long enough
+        return target
+    system = system_of(run)
+    recovery_s = generator.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
+    default_s = time_limit_s(run, system)
+    length_s = min(max(default_s, 10.0 * math.ceil(RECOVERIES_PER_RUN * recovery_s / 10)), WEEK_S)
+    while length_s < DAY_S and _why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
+        length_s *= 2
+    return target if length_s == default_s else msgspec.structs.replace(target, limit_s=length_s)
+
+
+# ---- validation ------------------------------------------------------------------------------------------------------
+
+
+def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
+    per_ensemble = sum(
+        max(1, len(target.servers)) * max(1, len(fault_sets_of(plan, target))) for target in plan.targets
+    )
+    combinations = max(1, len(plan.hosts.ensembles)) * max(1, per_ensemble)
+    if combinations > COMBINATIONS_MAX:
+        return [
+            Problem(
+                "",
+                "",
+                f"[[targets]] {combinations} combinations of size, fault set and ensemble; {COMBINATIONS_MAX} at most",
+            )
+        ]
+    problems = [*_wrong_names(plan), *toml.out_of_range(plan)]
+    for number, target in enumerate(plan.targets, 1):
+        problems += _wrong_target(plan, target, number)
+    problems += _wrong_workers(plan)
+    if not of_runs:
+        return problems
+    for number, target in enumerate(plan.targets, 1):
+        named = {problem.key_path for problem in problems}
+        problems += [problem for problem in _wrong_runs(plan, target, number) if not _is_named(problem.key_path, named)]
+    return problems or list(_nowhere_to_run(plan))
+
+
+def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
+    for number, target in enumerate(plan.targets, 1):
+        if any_run(plan, target) is None:
+            needs = f"an ensemble of {min(target.servers)} hosts"
+            yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
+
+
+def _is_named(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
+    """Whether a problem of a target's run is already reported: for this target, or for all."""
+    return key_path in named or key_path[1:] in named or key_path[1:] == ("nemesis", "heal_after_s")
+
+
+def _wrong_names(plan: CampaignPlan) -> list[Problem]:
+    problems = []
+    if not _NAME.fullmatch(plan.name) or plan.name in ("latest", "current"):
+        problems.append(Problem("", "name", f"{plan.name!r} is not {_A_NAME}"))
+    try:
+        seconds_of(plan.length, "")
+    except UsageError as error:
+        problems.append(Problem("", "length", str(error).lstrip()))
+    if not plan.fault_sets:
+        problems.append(Problem("fault_sets", "", "there is none; all = [] is every kind of fault"))
+    for fault_set, kinds in plan.fault_sets.items():
+        problems += [
+            Problem("fault_sets", fault_set, f"there is no {k!r}{kind_hint(k)}") for k in kinds if k not in KINDS
+        ]
+    names = [target.name for target in plan.targets]
+    problems += [
+        Problem(f"targets {number}", "name", f"another target is named {name}, too")
+        for number, name in enumerate(names, 1)
+        if name in names[: number - 1]
+    ]
+    if not names:
+        problems.append(Problem("", "", "[[targets]] there is none"))
+    if plan.canary.bug not in bugs.names():
+        problems.append(
+            Problem("canary", "bug", f"there is no {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
+        )
+    return problems
+
+
+def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    table = f"targets {number}"
+    problems = toml.out_of_range(target, table)
+    if not _NAME.fullmatch(target.name):
+        problems.append(Problem(table, "name", f"{target.name!r} is not {_A_NAME}"))
+    if not target.servers:
+        problems.append(Problem(table, "servers", "give at least one size"))
+    if target.expect not in (VALID, VIOLATION):
+        problems.append(Problem(table, "expect", f"{VALID!r} or {VIOLATION!r}, not {target.expect!r}"))
+    return [
+        *problems,
+        *(
+            Problem(table, "fault_sets", f"there is no {m!r}{did_you_mean(m, plan.fault_sets)}")
+            for m in target.fault_sets
+            if m not in plan.fault_sets
+        ),
+    ]
+
+
+def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
+    problems: list[Problem] = []
+    seen: list[str] = []
+    for ensemble in plan.hosts.ensembles:
+        try:
+            spec = spec_of(plan, ensemble)
+        except UsageError as error:
+            problems.append(Problem("hosts", "ensembles", f"{error.message}. {error.remedy}".rstrip(". ")))
+            continue
+        if not spec.provisioned:
+            problems += [
+                Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
+            ]
+            seen += spec.names
+        if not any(runs_on(plan, target, ensemble) for target in plan.targets):
+            problems.append(Problem("hosts", "ensembles", f"{ensemble!r} is too small for every target"))
+    problems += [
+        Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
+    ]
+    problems += [
+        Problem("hosts", "unsupported_faults", f"there is no {kind!r}{kind_hint(kind)}")
+        for kind in plan.hosts.unsupported_faults
+        if kind not in KINDS
+    ]
+    problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
+    return problems
+
+
+def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
+    """Whether runs of this target take place on this ensemble of hosts."""
+    return bool(sizes_on(plan, target, ensemble))
+
+
+def _wrong_custom_code(target: Target, number: int) -> Iterator[Problem]:
+    table = f"targets {number}"
+    references: list[tuple[str, custom.Kind, str]] = [("promises", "promise", text) for text in target.promises or ()]
+    references += [("workload", "workload", client)] if (client := target.workload.custom_client) else []
+    for key, kind, reference in references:
+        try:
+            custom.load(reference, kind)
+        except UsageError as error:
+            yield Problem(table, key, error.message)
+
+
+def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
+    problems, host_plans = list(_wrong_custom_code(target, number)), []
+    for ensemble in plan.hosts.ensembles:
+        with suppress(UsageError):  # `_wrong_workers` names it
+            largest = capacity(plan, ensemble)
+            host_plans += [hosts_of(plan, ensemble, servers) for servers in target.servers if servers <= largest]
+    named = {
+        fault_set: plan.fault_sets[fault_set]
+        for fault_set in fault_sets_of(plan, target)
+        if fault_set in plan.fault_sets
+    }
+    valid_sets = {fault_set: kinds for fault_set, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {
+        "": ()
+    }
+    reduced = msgspec.structs.replace(plan, fault_sets=valid_sets)
+    for hosts in host_plans or [HostsPlan(simulated=servers) for servers in target.servers]:
+        for fault_set in valid_sets:
+            run = run_plan(reduced, hosts, target, fault_set, 0, plan.name)
+            problems += [problem._replace(within=f"targets {number}") for problem in checks.problems(run)]
+            if any(problem.key == "system" for problem in problems):
+                return problems  # every other run would only repeat it, perhaps with a download that fails
+    return problems
+
+
+def _why_too_short(run: Plan) -> str:
+    try:
+        run_schedule.draw(run.replace(nemesis=NemesisPlan()), system_of(run), set())
+    except UsageError as error:
+        return error.message
+    return ""
+
+
+def _too_short(plan: CampaignPlan, target: Target, limit_is_option: bool) -> list[Problem]:
+    """A run needs time for its faults and both recovery phases; the bound of `convergence` says how much."""
+    problems = []
+    if (run := any_run(plan, target)) is not None and (why := _why_too_short(run)):
+        table = "" if target.limit_s or limit_is_option else "time"
+        key = "--time-limit" if limit_is_option and not target.limit_s else "limit_s"
+        problems.append(Problem(table, f"{key}, for target {target.name}", why))
+    return problems

@@ -1,0 +1,61 @@
+"""Which run a worker does next: a function of the plan, the worker, and the number of its earlier runs.
+
+The targets that can run on a worker take turns. In each round every target runs once, and then those with a larger
+share run again. So a target's part of the runs depends on its share alone, and not on how many sizes and fault sets it
+has. Each ensemble of hosts begins with another target.
+
+In its own turns, a target goes through every combination of its fault sets and sizes before it repeats one, even if the
+campaign is killed and resumed in between.
+
+Example: `a` has share 2 and the fault sets x and y, and `b` has only x. The runs are a/x, b/x, a/y, a/x, b/x, a/y, ...
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault_sets_of, sizes_on
+
+
+class Combination(NamedTuple):
+    target: str
+    servers: int
+    fault_set: str
+
+
+def targets_on(plan: CampaignPlan, worker: str) -> list[Target]:
+    """The targets of an ensemble of hosts, in the order of their first runs."""
+    targets = [target for target in plan.targets if sizes_on(plan, target, worker)]
+    first = plan.hosts.ensembles.index(worker) % len(targets) if targets else 0
+    return targets[first:] + targets[:first]
+
+
+def turns(plan: CampaignPlan, worker: str) -> list[Target]:
+    """One round of a worker."""
+    targets = targets_on(plan, worker)
+    most = max((target.share for target in targets), default=0)
+    return [target for turn in range(most) for target in targets if turn < target.share]
+
+
+def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination:
+    """The combination of a worker's run with this number, from 0."""
+    order = turns(plan, worker)
+    rounds, index = divmod(number, len(order))
+    target = order[index]
+    of_target = _combinations_of(plan, target, worker)
+    return of_target[(rounds * target.share + order[:index].count(target)) % len(of_target)]
+
+
+def combinations(plan: CampaignPlan, worker: str) -> list[Combination]:
+    """Every combination that runs on a worker."""
+    return [each for target in targets_on(plan, worker) for each in _combinations_of(plan, target, worker)]
+
+
+def _combinations_of(plan: CampaignPlan, target: Target, worker: str) -> list[Combination]:
+    """In an order in which both the fault set and the size change from run to run."""
+    sizes = sizes_on(plan, target, worker)
+    return [
+        Combination(target.name, sizes[(shift + index) % len(sizes)], fault_set)
+        for shift in range(len(sizes))
+        for index, fault_set in enumerate(fault_sets_of(plan, target))
+    ]

@@ -1,0 +1,1 @@
+"""The views of a run's elections, or of its takeovers if it has a lease."""

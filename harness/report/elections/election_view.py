@@ -1,0 +1,276 @@
+"""The report's section on the elections of one group, and the story of its most notable election.
+
+The section has a row for each change of leader, the long stretches without one, and, if there are enough elections, the
+distribution of their lengths by cause.  Lengths are binned by their logarithm, so that 200 ms and 20 s fit together.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from operator import attrgetter
+from statistics import median
+from typing import NamedTuple
+
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import RunOp
+from onethrone.checker.time_account import TimeAccount
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.leaders import shared_epochs
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.changes.elections import Election, elections_of
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.changes.table import (
+    ROWS_MAX,
+    ChangeRow,
+    ChangeTable,
+    Figure,
+    Quote,
+    most_important,
+    tally,
+)
+from onethrone.harness.report.election_text import (
+    describe_activities,
+    describe_loss,
+    quote_of,
+    quote_reason,
+)
+from onethrone.harness.report.elections.election_story import election_story, most_notable
+from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.outages import Stretches
+from onethrone.harness.report.server_logs.logs import ServerLogs
+from onethrone.harness.report.story import NO_STORY, Story
+
+LONG_NS = 3_000_000_000
+"""A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
+CHART_MIN = 10
+"""Minimum number of elections for a chart."""
+MEDIAN_MIN = 3
+P90_MIN = 20
+"""Minimum numbers of elections for a median, and for a 90th percentile."""
+BINS = 60
+
+_PHASES = {
+    "Detection": attrgetter("detection_ns"),
+    "Election": attrgetter("election_ns"),
+    "Catching up": attrgetter("catch_up_ns"),
+}
+
+
+class ServerAccount(NamedTuple):
+    """What one server did in a stretch."""
+
+    text: str
+    quote: Quote | None
+    """Its most frequent reason for giving up on a leader."""
+
+
+class Stretch(NamedTuple):
+    """A long time without a leader, or one in which `convergence` broke."""
+
+    since: int
+    until: int
+    violation: int | None
+    """Its number in the report."""
+    servers: list[ServerAccount]
+
+
+class Bar(NamedTuple):
+    """In percent of the chart's width and height."""
+
+    at: float
+    height: float
+
+
+class Spread(NamedTuple):
+    """The times without a leader after losses of one cause.  A figure is None if there are too few for it."""
+
+    label: str
+    elections: int
+    min_ns: int
+    median_ns: int | None
+    p90_ns: int | None
+    max_ns: int
+    bars: list[Bar]
+
+
+class Chart(NamedTuple):
+    """Histograms over one axis."""
+
+    rows: list[Spread]
+    ticks: list[tuple[int, float]]
+    """Nanoseconds, and where they are in percent."""
+    bar_width: float = 86 / BINS
+
+
+class ElectionView(NamedTuple):
+    """Everything that a report says about the elections of one group."""
+
+    changes: ChangeTable
+    stretches: list[Stretch]
+    chart: Chart | None
+    story: Story
+    """Of the most notable election; without lines if no leader fell."""
+
+
+def election_view(
+    timeline: Timeline,
+    account: TimeAccount,
+    logs: ServerLogs,
+    violations: Sequence[Violation] = (),
+    rows_max: int = ROWS_MAX,
+) -> ElectionView:
+    """The view of the timeline's group.
+
+    Args:
+        timeline: The timeline of a whole run.
+        account: That group's closed account of time, with `record` set.
+        logs: Where the quotes come from.
+        violations: All violations of the run, in the order of their numbers.
+        rows_max: Maximum number of rows.  A tenth as many stretches are explained.
+    """
+    words, elections, stretches = timeline.words, elections_of(timeline, account), Stretches(timeline)
+    notable = most_notable(elections, bound_ns(account.cluster.run))
+    loss = notable.loss if notable else None
+    story = election_story(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_STORY
+    return ElectionView(
+        _table(elections, notable, account.cluster.run, timeline, logs, rows_max),
+        [
+            Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
+            for since, until, number in _long_stretches(account, violations, timeline.group, math.ceil(rows_max / 10))
+        ],
+        _chart(elections, words),
+        story,
+    )
+
+
+# ---- the table -----------------------------------------------------------------------------------------------------
+
+
+def _table(
+    elections: list[Election], notable: Election | None, run: RunOp, timeline: Timeline, logs: ServerLogs, rows_max: int
+) -> ChangeTable:
+    """If there are too many elections: the one of the story, those of shared epochs, and then the longest."""
+    leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
+
+    def importance(election: Election) -> tuple[bool, bool, int]:
+        return notable is not None and election.loss is notable.loss, election.epoch in shared, election.length_ns
+
+    shown = most_important(elections, importance, rows_max)
+    phases = [name for name in _PHASES if name == "Election" or any(map(_PHASES[name], shown))]
+    if labels := [_label(election, run.words) for election in elections if election.loss]:
+        lead = f"The {leader} fell {tally(labels)}."
+    else:
+        lead = f"The first {leader} never fell." if elections else f"No server became the {leader}."
+    detection = (
+        f"Detection lasts until the first server gives up on the old {leader}. " if "Detection" in phases else ""
+    )
+    catch_up = ", and catching up until a quorum follows it" if "Catching up" in phases else ""
+    return ChangeTable(
+        "Elections",
+        "election",
+        [lead],
+        [f"Why the old {leader} fell", *phases, f"Without a {leader}", f"New {leader}"],
+        [_row(election, phases, shared, logs, run) for election in shown],
+        len(elections),
+        no_cause="The first election.",
+        footnote=f"{detection}The election lasts until the new {leader} has the votes{catch_up}.",
+    )
+
+
+def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLogs, run: RunOp) -> ChangeRow:
+    loss, winner, words = election.loss, election.winner, run.words
+    quote = quote_of(loss, logs) if loss else None
+    no_majority = f"{duration(election.no_majority_ns)} of it with no healthy majority"
+    total = Figure(duration(election.length_ns), no_majority if election.no_majority_ns else "")
+    voters = [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes]
+    notes = [f"votes: {' '.join(voters)}"] if voters else []
+    return ChangeRow(
+        election,
+        (election.since, election.until),
+        describe_loss(loss, words) if loss else "",
+        [quote] if quote else [],
+        [*(Figure(duration(_PHASES[name](election))) for name in phases), total],
+        visible(election.new_leader or ""),
+        "" if election.epoch is None else f", {words.epoch}\u00a0{election.epoch}",
+        [*notes, "no quorum came to follow it"] if winner and not election.served else notes,
+        f"two {words.leaders} in this {words.epoch}" if election.epoch in shared else "",
+    )
+
+
+def _label(election: Election, words: Vocabulary) -> str:
+    return CAUSES[election.cause].label.format(epoch=words.epoch)
+
+
+# ---- stretches without a leader ------------------------------------------------------------------------------------
+
+
+def _long_stretches(
+    account: TimeAccount, violations: Sequence[Violation], group: str | None, count_max: int
+) -> list[tuple[int, int, int | None]]:
+    """Since and until when each lasted, and the number of its violation."""
+    broken = [
+        (violation.since, violation.until, number)
+        for number, violation in enumerate(violations, 1)
+        if violation.promise == "convergence" and violation.group == group
+        if violation.since is not None and violation.until is not None
+    ][:count_max]
+    long_ns = min(LONG_NS, bound_ns(account.cluster.run))
+    longest = sorted(account.outages, key=lambda outage: outage[0] - outage[1])[:count_max]
+    others = [
+        (since, until, None)
+        for since, until in longest
+        if until - since >= long_ns and not any(a - long_ns < since and until < b + long_ns for a, b, _ in broken)
+    ]
+    return sorted([*broken, *others], key=lambda stretch: stretch[:2])
+
+
+def _server_accounts(
+    stretches: Stretches, since: int, until: int, logs: ServerLogs, words: Vocabulary
+) -> list[ServerAccount]:
+    accounts = []
+    for host in stretches.voters(since, until):
+        text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
+        give_ups = stretches.give_ups(host, since, until)
+        if len(give_ups) > 1:
+            text += f" It started over {plural(len(give_ups), 'time')}."
+        if give_ups:
+            reasons = Counter(report.reason for report in give_ups)
+            quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)
+        accounts.append(ServerAccount(text, quote))
+    return accounts
+
+
+# ---- the chart -----------------------------------------------------------------------------------------------------
+
+
+def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
+    by_cause: dict[str, list[int]] = {}
+    for election in elections:
+        if election.loss and election.served and election.length_ns:
+            by_cause.setdefault(_label(election, words), []).append(election.length_ns)
+    every = [ns for times in by_cause.values() for ns in times]
+    if len(every) < CHART_MIN:
+        return None
+    low, high = min(every) / 1.25, max(every) * 1.25
+    if high < 4 * low:
+        low, high = math.sqrt(low * high) / 2, math.sqrt(low * high) * 2
+
+    def position(ns: int) -> float:
+        return math.log(ns / low) / math.log(high / low)
+
+    def spread(label: str, times: list[int]) -> Spread:
+        bins, count = Counter(min(BINS - 1, int(position(ns) * BINS)) for ns in times), len(times)
+        bars = [Bar(round(100 * n / BINS, 2), max(12, 100 * bins[n] // max(bins.values()))) for n in sorted(bins)]
+        median_ns = int(median(times)) if count >= MEDIAN_MIN else None
+        p90_ns = sorted(times)[math.ceil(0.9 * count) - 1] if count >= P90_MIN else None
+        return Spread(label, count, min(times), median_ns, p90_ns, max(times), bars)
+
+    rows = [spread(label, times) for label, times in sorted(by_cause.items(), key=lambda item: -median(item[1]))]
+    ticks = [ns for power in range(6, 13) for step in (1, 2, 5) if low <= (ns := step * 10**power) <= high]
+    ticks = ticks if len(ticks) <= 7 else [ns for ns in ticks if str(ns)[0] == "1"]
+    overall = [spread("all", every)] if len(rows) > 1 else []
+    return Chart([*overall, *rows], [(ns, round(100 * position(ns), 2)) for ns in ticks])

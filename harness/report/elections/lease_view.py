@@ -1,0 +1,173 @@
+"""What the report of a run with a lease has in place of elections: its takeovers, its limits, and their drawing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from onethrone.checker.leases.excuses import EXCUSES
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import LeaseTerms
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.causes.leases import describe_takeover, takeover_story
+from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, most_important, tally
+from onethrone.harness.report.changes.takeovers import SLACK_NS, Takeover, began_together, overlapping, takeovers_of
+from onethrone.harness.report.formatting import US, duration, sentence, visible
+from onethrone.harness.report.story import NO_STORY, Story, story_from, tell
+from onethrone.harness.report.timeline.drawing import leader_row
+from onethrone.harness.report.violations import span_of
+
+LIMITS_MAX = 20
+"""Maximum number of limits that the page lists.  The timeline shows all."""
+
+FENCE = (
+    "No lease can prevent this. To make it harmless, fence: send the lease's token with every write, "
+    "and have the receiver refuse a token lower than one that it has seen."
+)
+
+_LABELS = {"crashed": "exited", "unknown": "no fault"}
+"""A careful candidate exits on purpose, and may give up its lease without any fault."""
+
+_Overlap = tuple[int | None, Violation]
+"""An overlap comes with the number of its violation, or with None if it is a limit."""
+
+
+class LimitRow(NamedTuple):
+    """An overlap that no lease can prevent."""
+
+    limit: Violation
+    excuse: str
+    story: Story
+
+
+class LeaseView(NamedTuple):
+    """Everything that a report says about a lease, apart from violations."""
+
+    terms: LeaseTerms
+    setup: str
+    """Such as "3 candidates, a lease of 15 s in kubernetes"."""
+    changes: ChangeTable
+    limits: list[LimitRow]
+    """The longest first."""
+    limit_count: int
+    longest_overlap: tuple[int, int] | None
+    story: Story
+    """Of the longest limit, or else of the slowest takeover."""
+    data: dict[str, Any]
+    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
+    advice: str = FENCE
+
+
+def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Sequence[Violation]) -> LeaseView | None:
+    """The view of a whole run; None if it has no lease.  `violations` are in the order of their numbers."""
+    timeline = record.timeline
+    if timeline.lease is None:
+        return None
+    overlaps = [(number, violation) for number, violation in enumerate(violations, 1) if violation.code == "overlap"]
+    takeovers, numbered = takeovers_of(timeline), [*overlaps, *((None, limit) for limit in limits)]
+    rows = [_row(timeline, takeover, numbered) for takeover in takeovers]
+    slowest = max(zip(takeovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
+    longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
+    limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
+    story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
+    worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
+    gaps = timeline.lease_leaderships.gaps(min(timeline.shutdown, timeline.now))
+    return LeaseView(
+        timeline.lease,
+        _setup(timeline, timeline.lease),
+        _table(timeline, rows),
+        limit_rows,
+        len(limits),
+        span_of(worst) if worst else None,
+        limit_rows[0].story if limit_rows else story,
+        _data(timeline, gaps, numbered),
+    )
+
+
+def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequence[_Overlap]) -> dict[str, Any]:
+    hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
+    number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
+    spans = leaderships.spans()
+    bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
+    tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # as texts: they may have 64 bits
+    limits_first = sorted(overlaps, key=lambda pair: pair[0] is not None)  # so that violations are drawn over them
+    drawn = [_overlap_data(timeline, overlap, is_limit=number is None) for number, overlap in limits_first]
+    acts = [span.acts for span, _ in spans]
+    return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "acts": acts, "overlaps": drawn}}
+
+
+def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
+    """`stale` is the lane of the old holder; it is null if the two began together, so that neither is older."""
+    hosts, leaderships, (since, until) = list(timeline.transitions), overlapping(timeline, overlap), span_of(overlap)
+    has_older = len(leaderships) == 2 and not began_together(timeline, *leaderships)
+    return {
+        "a": since // US,
+        "b": until // US,
+        "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
+        "stale": hosts.index(leaderships[0].host) if has_older else None,
+        "isLimit": is_limit,
+        "message": f"This is no violation, because {_excuse(overlap)}." if is_limit else "",
+    }
+
+
+def _excuse(limit: Violation) -> str:
+    return EXCUSES.get(limit.excuse or "", "no lease can prevent it")
+
+
+def _length_ns(overlap: Violation) -> int:
+    since, until = span_of(overlap)
+    return until - since
+
+
+def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
+    candidates, stores = plural(len(timeline.candidates), "candidate"), len(timeline.voters)
+    if not stores:
+        return f"{candidates}, no store"
+    servers = f" on {stores} servers" if stores > 1 else ""
+    assumed = " (assumed)" if lease.assumed else ""
+    return visible(f"{candidates}, a lease of {lease.duration_s:g} s{assumed} in {lease.store}{servers}")
+
+
+def _importance(row: ChangeRow) -> tuple[bool, int]:
+    """Takeovers with an overlap come first, and then the slowest."""
+    return bool(row.figures[-1].link), row.change.length_ns
+
+
+def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
+    if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
+        lead = f"The lease was taken over {tally(labels)}."
+    else:
+        lead = "The lease was never taken over." if timeline.lease_leaderships.all else "No candidate ever acted."
+    headings = ["Why the old holder lost the lease", "After the fault", "In between", "New holder"]
+    return ChangeTable(
+        "Takeovers", "takeover", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
+    )
+
+
+def _row(timeline: Timeline, takeover: Takeover, overlaps: Sequence[_Overlap]) -> ChangeRow:
+    disruption, again = takeover.blame.disruption, " again" if takeover.new_leader == takeover.old_leader else ""
+    return ChangeRow(
+        takeover,
+        (takeover.until, None),
+        sentence(describe_takeover(timeline, takeover), timeline.transitions),
+        [],
+        [Figure(duration(takeover.until - disruption.since) if disruption else ""), _in_between(takeover, overlaps)],
+        visible(takeover.new.host),
+        again + ("" if takeover.epoch is None else f", token\u00a0{takeover.epoch}"),
+    )
+
+
+def _in_between(takeover: Takeover, overlaps: Sequence[_Overlap]) -> Figure:
+    old, new = takeover.old, takeover.new
+    for number, overlap in overlaps:
+        since, until = span_of(overlap)
+        is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
+        if is_then and {old.host, new.host} == set(overlap.servers):
+            both = f"both acted for {duration(until - since)}"
+            return Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (a limit)", link="limits")
+    if takeover.length_ns < 0:
+        return Figure(f"the old holder's last act was seen {duration(-takeover.length_ns)} later")
+    return Figure(f"nobody acted for {duration(takeover.length_ns)}")

@@ -1,0 +1,1 @@
+"""What imported logs show, and whether a run repeats it."""

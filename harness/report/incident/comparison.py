@@ -1,0 +1,197 @@
+"""The leaders of an incident beside those of a run that repeats it, and whether they match.
+
+Names, epochs and times differ between two clusters, and so does who wins an election.  So two sequences must
+have the same number of changes, and each must go to another server in both, or to the same server in both.
+
+    incident   zk3 -> zk2 -> zk2            another, the same
+    run        n1  -> n3  -> n3             another, the same
+
+Each change must also have a cause that would leave the incident's logs, and an outage within `FACTOR` of their bounds.
+A change whose cause or length the logs do not show matches nothing.
+
+A change of which the logs show only one side matches either kind, and so does one in which the old leader only
+stepped down.  With many groups, one group of each is compared.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from itertools import pairwise, zip_longest
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.checker.history import read
+from onethrone.checker.plural import plural
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.report.changes import incident_file
+from onethrone.harness.report.changes.incident_file import Gap, Incident
+from onethrone.harness.report.changes.record import Cause, LeaderChange
+from onethrone.harness.report.elections.leader_changes import leader_changes
+from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.incident.incident_text import table
+from onethrone.harness.report.incident.incident_words import EXCERPT_NS, gap_length, notable_gap
+
+ROWS_MAX = 30
+FACTOR = 5
+"""Two outages are of the same order of magnitude if neither is more than this many times the other."""
+BRIEF_NS = 200_000_000
+"""Shorter outages count as this long."""
+TIMEOUT_NS = 10_000_000_000
+"""How much an outage may exceed its lower bound, if the logs give no upper one."""
+
+_DEAD = ("killed", "stopped", "crashed")
+_STALLED = ("paused", "cpu-throttle", "disk-slow")
+_ALIKE: dict[Cause, tuple[str, ...]] = {
+    "crashed": ("killed", "crashed"),
+    "failed": ("crashed",),
+    "paused": _STALLED,
+    "disk-failed": ("disk-failing",),
+    "store-slow": ("store-slow", "cut-off"),
+    "store-lost": ("store-lost", "store-slow", "cut-off", "refused"),
+    "lost-quorum": ("lost-quorum", "cut-off", "abandoned"),
+    "deposed": ("deposed", "disrupted"),
+    "disconnected": (*_DEAD, "refuse"),
+    "unresolved": ("dns", "new-address"),
+    "silent": (*_DEAD, *_STALLED, "cut-off"),
+    "unreachable": (*_DEAD, *_STALLED, "cut-off"),
+    "unknown": (),
+}
+"""For a cause in logs, the causes and the kinds of fault in a run that would be logged so.  Any other is its own."""
+_TROUBLES = ("disk-slow", "disk-full", "disk-failing", "cpu-throttle")
+"""The kinds of fault that a run names only as suspects.  Each is the cause of what it is suspected of."""
+
+
+class Step(NamedTuple):
+    """A leader, and how it came to lead.  The texts are safe to print."""
+
+    host: str | None
+    """None if the logs do not show who led, or if nobody did."""
+    leader: str
+    change: str
+    """Why the leader before it was lost, and for how long there was none; empty for the first."""
+    source: LeaderChange | None = None
+
+
+class Comparison(NamedTuple):
+    """Both sequences, and a sentence on whether they match."""
+
+    incident: list[Step]
+    run: list[Step]
+    matches: bool
+    sentence: str
+
+    @property
+    def rows(self) -> list[tuple[str, str, str, str]]:
+        """The leader and its change in the incident, and the same in the run; at most `ROWS_MAX`."""
+        pairs = list(zip_longest(self.incident, self.run, fillvalue=Step(None, "", "")))
+        return [(old.leader, old.change, new.leader, new.change) for old, new in pairs[:ROWS_MAX]]
+
+    def __str__(self) -> str:
+        """For a terminal."""
+        return "\n".join([self.sentence, *table([("the incident", "", "this run", ""), *self.rows])])
+
+    def to_dict(self) -> dict[str, object]:
+        """For JSON: the hosts of both sequences, and whether they match."""
+        hosts = {"incident": [step.host for step in self.incident], "run": [step.host for step in self.run]}
+        return {"matches": self.matches, "sentence": self.sentence, **hosts}
+
+
+def of_run(folder: Path, words: Vocabulary) -> Comparison | None:
+    """Compares the run in this folder with the incident that it repeats; None if it has none.  Raises HistoryError."""
+    incident = incident_file.read(folder)
+    if incident is None:
+        return None
+    return compare(incident, leader_changes(read(folder)), words, Timeline.of(read(folder)).faults.values())
+
+
+def compare(
+    incident: Incident, elections: Sequence[LeaderChange], words: Vocabulary, faults: Collection[InjectedFault] = ()
+) -> Comparison:
+    """Compares an incident with the elections of a run."""
+    gap = notable_gap(incident)
+    group = gap.group if gap else next((leader.group for leader in incident.leaders), None)
+    changes = Counter(election.group for election in elections)
+    in_run = group if group in changes else max(changes, key=changes.__getitem__, default=None)
+    before = list(_steps([change for change in incident.changes if change.group == group], words))
+    now = list(_steps([change for change in elections if change.group == in_run], words))
+    counts = [max(0, len(steps) - 1) for steps in (before, now)]
+    changed = f"{plural(counts[0], 'change')} of {words.leader}"
+    if not before or not now:
+        sentence = f"There is nothing to compare: {'this run' if before else 'the incident'} shows no {words.leader}."
+        return Comparison(before, now, False, sentence)
+    differences = [] if counts[0] == counts[1] else [f"The incident had {changed}, and the run had {counts[1]}."]
+    for number, (old, new) in enumerate(zip(pairwise(before), pairwise(now), strict=False), 1):
+        clauses = [*_cause_and_length(old[1].source, new[1].source, faults)]
+        is_chance = new[1].source is not None and new[1].source.cause in ("deposed", "disrupted", "resigned")
+        if {_won_again(*old), _won_again(*new)} == {True, False} and not is_chance:
+            clauses.append(f"the old {words.leader} won again in only one of them")
+        differences += [f"In change {number}, {'; '.join(clauses)}."] if clauses else []
+    if differences:
+        return Comparison(before, now, False, " ".join(["This run does not match the incident.", *differences[:3]]))
+    if not counts[0]:
+        return Comparison(before, now, False, f"There is nothing to compare: neither had a change of {words.leader}.")
+    sentence = f"This run matches the incident: both had {changed}, with the same cause and a similar outage."
+    return Comparison(before, now, True, sentence)
+
+
+def _won_again(old: Step, new: Step) -> bool | None:
+    """None if that is not known."""
+    return old.host == new.host if old.host and new.host else None
+
+
+def _cause_and_length(
+    gap: LeaderChange | None, change: LeaderChange | None, faults: Collection[InjectedFault]
+) -> Iterator[str]:
+    """A clause for each of the two that differs."""
+    if not isinstance(gap, Gap) or change is None:
+        yield "the logs show no gap"
+        return
+    blamed = next((fault for fault in faults if fault.id == change.fault), None)
+    kind = blamed.kind if blamed else ""
+    causes = {kind} if kind in _TROUBLES else {change.cause, kind}
+    causes |= {fault.kind for fault in faults if fault.kind == "dns" and _overlaps(fault, change)}
+    if causes.intersection(_ALIKE.get(gap.cause, (gap.cause,))) <= set(_DEAD if gap.kept_running else ()):
+        cause = f"{change.cause}{f' ({kind})' if kind else ''}"
+        theirs = "is not in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
+        yield visible(f"the incident's cause {theirs}, and the run's was {cause}")
+    is_open = gap.new_leader is None and not gap.has_unnamed_successor
+    (least_ns, most_ns), length_ns = _likely_ns(gap), max(change.length_ns, BRIEF_NS)
+    is_unknown = not (gap.figure_ns or least_ns or is_open) and (gap.at_most_ns or math.inf) > FACTOR * TIMEOUT_NS
+    stalled = blamed.started if blamed and kind in _STALLED else None  # a run counts a stalled leader as leading
+    is_shorter = least_ns > FACTOR * max(length_ns, change.until - (stalled or change.since))
+    if is_unknown or is_shorter or (length_ns > FACTOR * most_ns and not is_open):
+        yield f"the incident's outage lasted {gap_length(gap)}, and the run's {duration(max(0, change.length_ns))}"
+
+
+def _likely_ns(gap: Gap) -> tuple[int, int]:
+    """The bounds of an outage, if the clocks agree and no failure went unnoticed for long."""
+    is_upper_bound = gap.ended_earlier or gap.is_doubtful
+    least_ns = gap.at_least_ns or (0 if is_upper_bound else gap.figure_ns or 0)
+    likely_ns = max(least_ns, gap.figure_ns or 0) + TIMEOUT_NS
+    return least_ns, likely_ns if gap.at_most_ns is None else max(min(gap.at_most_ns, likely_ns), BRIEF_NS)
+
+
+def _overlaps(fault: InjectedFault, change: LeaderChange) -> bool:
+    return fault.started is not None and fault.started <= change.until and (fault.stopped or math.inf) >= change.since
+
+
+def _steps(changes: Sequence[LeaderChange], words: Vocabulary) -> Iterator[Step]:
+    for position, change in enumerate(changes):
+        length = duration(max(0, change.length_ns))
+        if isinstance(change, Gap):
+            is_shutdown, length = change.is_routine and change.new_op is None, gap_length(change)
+            if change.is_same_leadership or (change.is_partial and position) or is_shutdown:
+                continue
+            if not position and change.old_leader is None and change.length_ns < EXCERPT_NS and len(changes) > 1:
+                change = replace(change, cause="start")  # noqa: PLW2901 - the election with which the logs begin
+        if change.cause != "start" and not position:
+            yield Step(change.old_leader, visible(change.old_leader or "not in the logs"), "")
+        epoch = "" if change.epoch is None else f", {words.epoch} {change.epoch}"
+        fault = f" ({change.fault})" if change.fault else ""
+        why = "" if change.cause == "start" else f"{change.cause.replace('-', ' ')}{fault}, {length}"
+        yield Step(change.new_leader, visible(f"{change.new_leader or 'nobody'}{epoch}"), visible(why), change)

@@ -1,0 +1,284 @@
+"""The sentences about an incident.  They say what the logs show, and presume no fault.  All are safe to print."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.changes.incident_file import Clue, Flapping, Gap, Incident, Leader
+from onethrone.harness.report.changes.record import CAUSES
+from onethrone.harness.report.formatting import duration, sentence, visible
+from onethrone.harness.report.incident.wall_clock import WallClock
+from onethrone.harness.systems.logs.log_parsing import shorten
+
+QUOTE_MAX = 140
+INSTANT_NS = 20_000_000
+"""A gap this short is only the election.  If the old leader failed unseen, that says nothing about its length."""
+IDLE_NS = 120_000_000_000
+"""An upper bound that is this much longer than a gap says only that the logs were quiet before it."""
+SHORT_NS = 1_000_000_000
+"""A gap below this looks harmless."""
+EXCERPT_NS = 2_000_000_000
+"""A shorter gap with no leader before it may be only the beginning of an excerpt."""
+WORDS = ("", "at least ", "at most ", "about ", "an unknown time")
+SIGNS = ("", "≥ ", "≤ ", "≈ ", "unknown")
+"""The same for a figure in large type."""
+
+_CLUES = {
+    "peer-refused": "{host} cannot connect to {peer}",
+    "peer-closed": "{host} loses its connection to {peer}",
+    "peer-timeout": "{host} times out waiting for {peer}",
+    "peer-unresolved": "{host} cannot resolve the address of {peer}",
+    "peer-lost": "{host} loses contact with {peer}",
+    "peer-back": "{host} reaches {peer}",
+    "leader-timeout": "{host} times out waiting for its {leader}",
+    "lost-quorum": "{host} has no quorum",
+    "stall": "{host} stalls",
+    "slow-disk": "{host} waits for its disk",
+    "disk-full": '{host} has a full disk: "{line}"',
+    "disk-failed": '{host} has a failing disk: "{line}"',
+    "bad-certificate": '{host} logs a bad certificate: "{line}"',
+    "removed": "{host} logs that {removed} is no longer a member",
+    "failure": '{host} logs an error: "{line}"',
+    "fatal": '{host} crashes: "{line}"',
+    "store-slow": "{host} gets no answer from its store in time",
+    "store-denied": '{host} has no permission at its store: "{line}"',
+    "transfer": "{host} takes part in a handover",
+    "higher-epoch": "{host} meets a higher {epoch}",
+    "resigns": '{host} steps down: "{line}"',
+    "store-lost": "{host} cannot reach its store",
+    "promoting": "{host} holds the lock, but is still being promoted",
+    "no-data": "{host} starts without data",
+    "led-before": "{host} has led since before its log begins",
+    "primary-down": "{host} finds {primary} down",
+    "primary-confirmed": "{host} learns that a quorum finds {primary} down",
+    "primary-back": "{host} reaches {primary} again",
+    "failover": "{host} switches to {primary}",
+    "failover-failed": '{host} gives up a failover: "{line}"',
+    "unclear": '{host} logs a line that we do not understand: "{line}"',
+    "starting": "{host} starts",
+    "down": "{host} shuts down",
+    "LOOKING": "{host} has no {leader}",
+    "FOLLOWING": "{host} turns to another {leader}",
+    "LEADING": "{host} wins an election",
+}
+
+
+def notable_gap(incident: Incident) -> Gap | None:
+    """The gap that the report opens on: the longest, unless it is routine or only some servers saw it."""
+
+    def rank(gap: Gap) -> tuple[bool, bool, bool, int]:
+        is_loss = gap.old_leader is not None or gap.length_ns > EXCERPT_NS
+        return not gap.is_routine, is_loss, not gap.is_partial, gap.weight_ns
+
+    return max(incident.gaps, key=rank, default=None)
+
+
+def _leanings(gap: Gap) -> tuple[bool, bool]:
+    """Whether the true time may be longer than the gap's figure, and whether it may be shorter."""
+    if gap.is_doubtful or gap.figure_ns != gap.length_ns:
+        return gap.figure_ns == gap.at_least_ns, gap.figure_ns != gap.at_least_ns
+    return gap.began_earlier or not (gap.new_leader or gap.has_unnamed_successor), gap.ended_earlier
+
+
+def _needs_clocks(gap: Gap) -> bool:
+    """Whether the gap's figure claims a minimum that its bounds do not."""
+    return gap.at_least_ns == 0 and not _leanings(gap)[1]
+
+
+def gap_length(gap: Gap, words: Sequence[str] = WORDS) -> str:
+    """Such as "at least 290 ms"."""
+    if gap.figure_ns is None:
+        return words[-1]
+    is_longer, is_shorter = _leanings(gap)
+    exactly, at_least, at_most, about = words[:4]
+    if is_longer:
+        return (about if is_shorter else at_least) + duration(gap.figure_ns)
+    return (at_most if is_shorter else exactly) + duration(gap.figure_ns)
+
+
+def gap_bounds(gap: Gap) -> str:
+    """What the bounds add to `gap_length`, such as "at most 2.00 s"."""
+    figure, least, most = gap.figure_ns or 0, gap.at_least_ns or 0, gap.at_most_ns
+    is_longer, is_shorter = (True, True) if gap.figure_ns is None else _leanings(gap)
+    says_least = least >= INSTANT_NS and (is_shorter or figure - least >= INSTANT_NS) and (is_longer or is_shorter)
+    if most is None or not is_longer or (figure and most > figure + IDLE_NS):
+        return f"at least {duration(least)}" if says_least and is_shorter else ""
+    return f"between {duration(least)} and {duration(most)}" if says_least else f"at most {duration(most)}"
+
+
+def _headline_length(gap: Gap) -> str:
+    """A reader takes "at least 43 ms" for a short gap.  So the other bound comes with it, if that is far away."""
+    is_short = gap.figure_ns is not None and gap.figure_ns < SHORT_NS and _leanings(gap) == (True, False)
+    if is_short and gap.at_most_ns and gap.at_most_ns > 2 * SHORT_NS and gap_bounds(gap):
+        return f"{gap_length(gap)} and at most {duration(gap.at_most_ns)}"
+    return gap_length(gap)
+
+
+class Wording:
+    """Makes the sentences of one incident, in its system's words and on its logs' clock."""
+
+    def __init__(self, incident: Incident, words: Vocabulary, clock: WallClock, hosts: Collection[str]) -> None:
+        self._incident, self._words, self._clock, self._hosts = incident, words, clock, hosts
+
+    def headline(self) -> str:
+        """The incident in one sentence."""
+        incident, leader, gap = self._incident, self._words.leader, notable_gap(self._incident)
+        flapping = max(incident.flapping, key=lambda flapping: flapping.losses, default=None)
+        if (
+            flapping
+            and gap
+            and (flapping.since <= gap.since <= flapping.until or gap.weight_ns < flapping.leaderless_ns)
+        ):
+            return self.flapping(flapping)
+        if gap and not (gap.is_routine and gap.new_leader):
+            return self._about(gap.group, self._gap_headline(gap))
+        led = [total for total in incident.symptoms if total.first.kind == "led-before"]
+        if led and not incident.leaders:
+            seen = f"{led[-1].first.host} was last seen leading at {self._clock.second(led[-1].last_time)}"
+            return self._about(None, f'{seen}, and logged "{visible(shorten(led[-1].first.line, QUOTE_MAX))}"')
+        if not incident.leaders:
+            return f"The logs show no established {leader}."
+        return self._leaders_headline()
+
+    def _leaders_headline(self) -> str:
+        incident, leader, last = self._incident, self._words.leader, self._incident.leaders[-1]
+        if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
+            seen = f"{self.leader(lost)} was last seen leading at {self._clock.second(lost.until or 0)}"
+            return self._about(lost.group, f"{seen}; the logs do not show who led after that")
+        if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
+            each, starts = plural(len(incident.leaders), self._words.group), {gap.new_op for gap in incident.gaps}
+            new = [own.since for own in incident.leaders if own.op not in starts and not incident.is_about_primaries]
+            if not new:
+                return f"Each of {each} kept its {leader}."
+            return f"Each of {each} got a {leader}, from {self._clock.second(new[0])} on; the logs show no earlier one."
+        at = self._clock.second(last.since)
+        if len(incident.leaders) > 1:
+            return self._about(
+                last.group,
+                f"the logs show {len(incident.leaders)} elections; {self.leader(last)} won the last, at {at}",
+            )
+        return self._about(last.group, f"{self.leader(last)} is the only {leader} in the logs, from {at}")
+
+    def _gap_headline(self, gap: Gap) -> str:
+        leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
+        who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
+        if gap.began_unseen and gap.last_seen is not None:
+            seen = f"{gap.old_leader} was last seen leading at {self._clock.second(gap.last_seen)}"
+            successor = f"{gap.new_leader} led by {self._clock.second(gap.until)}, after {length} without a {leader}"
+            return f"{seen}; {successor}" if gap.new_leader else f"{seen}, and the logs show no successor"
+        if gap.has_unnamed_successor or gap.is_same_leadership:
+            sequel = (
+                f"then {gap.new_leader} continued to lead" if gap.new_leader else "the logs do not name the next one"
+            )
+            return f"{who} for {length} at {at}; {sequel}"
+        if gap.new_leader is None:
+            successors = (own for own in self._incident.leaders if own.group == gap.group and own.since > gap.until)
+            if later := next(successors, None):
+                lost = f"{gap.old_leader} lost the lead" if gap.old_leader and not gap.is_partial else who
+                return f"{lost} at {at}, for {length}; {later.host} led by {self._clock.second(later.since)}"
+            is_end = not (gap.length_ns or gap.is_partial)
+            if gap.old_leader and (gap.cause == "stopped" or is_end or gap.seen_by == [gap.old_leader]):
+                return f"{gap.old_leader} stopped leading at {at}, and the logs show no successor"
+            faded = f"{who} for {length} at {at}; the logs do not show how that ended"
+            return faded if gap.fades_out else f"{who} from {at} until the logs end"
+        return self._takeover_headline(gap)
+
+    def _takeover_headline(self, gap: Gap) -> str:
+        leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
+        if gap.old_leader is None:
+            wait = f", after {length} without one" if (gap.figure_ns or 0) >= INSTANT_NS else ""
+            return f"{gap.new_leader} became the {leader} at {self._clock.second(gap.until)}{wait}"
+        successor = "it was elected again" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
+        if (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS and not gap.is_doubtful:
+            return f"{gap.old_leader} lost the lead at {at}, and {successor}"
+        proviso = ", if their clocks agree" if len(gap.clocks) > 1 and gap.figure_ns and _needs_clocks(gap) else ""
+        return f"{gap.old_leader} lost the lead at {at}; {successor} after {length}{proviso}"
+
+    def details(self) -> str:
+        """What the headline leaves out: the number of losses, their time in all, and wins that came to nothing."""
+        hosts = self._incident.unestablished
+        verb = "were" if len(hosts) > 1 else "was"
+        wins = f"{join_with_and(hosts[:5])} won an election, but {verb} not established in these logs." if hosts else ""
+        unclear = sum(total.count for total in self._incident.symptoms if total.first.kind == "unclear")
+        doubt = f"This may be incomplete: we do not understand {plural(unclear, 'line')} about a {self._words.leader}."
+        failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
+        wins = f"{plural(failed, 'failover')} failed." if failed else wins
+        return visible(" ".join(filter(None, [self._losses(), wins, doubt if unclear else ""])))
+
+    def _losses(self) -> str:
+        gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
+        if len(gaps) < 2:
+            return ""
+        longest, leader = max(gaps, key=lambda gap: gap.weight_ns), self._words.leader
+        is_measured = longest.weight_ns >= INSTANT_NS or not (longest.began_earlier or longest.new_leader is None)
+        is_exact = not any(gap.figure_ns is None or any(_leanings(gap)) for gap in gaps)
+        total_ns = sum((gap.figure_ns if is_exact else gap.at_least_ns) or 0 for gap in gaps)
+        total = f", {'' if is_exact else 'at least '}{duration(total_ns)} in total" if total_ns >= INSTANT_NS else ""
+        groups = len({gap.group for gap in gaps})
+        where = f", in {plural(groups, self._words.group)}" if groups > 1 else ""
+        if not is_measured:
+            return f"A {leader} was lost {len(gaps)} times{where}. The logs do not show for how long."
+        return (
+            f"The logs show {len(gaps)} gaps without a {leader}{where or total}. "
+            f"The longest began at {self._clock.second(longest.since)}, and lasted {gap_length(longest)}."
+        )
+
+    def flapping(self, flapping: Flapping) -> str:
+        """A sentence on several losses in quick succession."""
+        span, at = duration(flapping.until - flapping.since), self._clock.second(flapping.since)
+        return self._about(
+            flapping.group,
+            f"the {self._words.leader} flapped: it was lost {flapping.losses} times in {span}, from {at}",
+        )
+
+    def _about(self, group: str | None, clause: str) -> str:
+        label = self._incident.labels.get(group or "", "") if len(self._incident.labels) > 1 else ""
+        return sentence(f"in {label}, {clause}" if label else clause, self._hosts)
+
+    def leader(self, leader: Leader) -> str:
+        """Such as "n2 (term 8)"."""
+        return visible(leader.host + ("" if leader.epoch is None else f" ({self._words.epoch} {leader.epoch})"))
+
+    def cause(self, gap: Gap) -> str:
+        """Why there was no leader, and what kept the gap open."""
+        return visible(" ".join(self._cause(gap)))
+
+    def _cause(self, gap: Gap) -> Iterator[str]:
+        words, clue = self._words, next(iter(gap.clues), Clue("A server", 0, 0, ""))
+        peer = clue.peer or clue.peer_name or "another server"
+        if clue.kind == "fatal":
+            yield f"{clue.host} crashed."
+        elif clue.kind == "removed":
+            yield f"{clue.peer or clue.host} was removed as a member."
+        elif gap.cause == "unknown" and gap.old_leader is None:
+            yield f"The logs do not show who led before, or why {clue.host} had no {words.leader}."
+        elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
+            yield f"{clue.host} heard from no {words.leader} in time."
+        elif gap.cause == "unknown" and (clue.kind == "LEADING" or gap.began_unseen):
+            yield f"The logs do not say what became of {gap.old_leader}."
+        else:
+            fields = {"old": gap.old_leader or peer, "witness": clue.host, "peer": peer, "stall": _lasting(clue)}
+            yield sentence(CAUSES[gap.cause].in_logs.format(epoch=words.epoch, **fields), self._hosts)
+        if gap.down:
+            yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
+        if gap.failed_elections and self._incident.is_about_primaries:
+            yield f"{plural(gap.failed_elections, 'failover')} failed."
+        elif gap.failed_elections:
+            yield f"At least {plural(gap.failed_elections, 'election')} had no result."
+        if gap.is_partial:
+            yield f"Only {join_with_and(gap.seen_by)} saw this; the others may have had a {words.leader}."
+
+    def clue(self, clue: Clue, times: int = 1) -> str:
+        """A clause such as "n3 stalls for 4.20 s".  A clue that stands for several has the longest duration."""
+        template = _CLUES.get(clue.kind, "{host} logs a symptom")
+        peer, line = clue.peer or clue.peer_name, shorten(clue.line, QUOTE_MAX)
+        names = {"host": clue.host, "peer": peer or "another server", "removed": peer or clue.host}
+        names["primary"] = peer or "a primary"
+        text = template.format(epoch=self._words.epoch, leader=self._words.leader, line=line, **names)
+        return visible(text + _lasting(clue, "up to " if times > 1 else ""))
+
+
+def _lasting(clue: Clue, bound: str = "") -> str:
+    return f" for {bound}{duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""

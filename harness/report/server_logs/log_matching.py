@@ -1,0 +1,217 @@
+"""Finds the line that each op came from, in a log for which the run recorded no index.
+
+Such a log is from an earlier version, or is not the one in which its server reports its state.
+
+The rules:
+
+1.  A server's ops and lines are in the same order.
+2.  Its timestamps differ from the ops' times by an offset.  The best offset puts the most ops on a line, and
+    above all on a line that has the op's own words.  It is chosen again when ops stop fitting, as after a clock fault.
+3.  Of several lines at the same time, the op gets the one that has most of its words.
+4.  In a log without timestamps, an op gets the next line that has its words.
+5.  An op that fits no line gets none.  If it fits several equally well, or only by a common word, that is doubtful.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from itertools import islice
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.server_logs.log_file import NO_STAMP, LogFile
+
+SLACK_NS = 2_000_000
+"""How long a server may take from reading its clock for an op to reading it for the line."""
+SAME_TIME_NS = 20_000
+"""An op that was dated by a line's timestamp is this near to it."""
+PRECISE_NS = 5_000_000
+"""An op with a larger error may have been dated by when its line was read."""
+QUOTED = 4
+"""The likeness of a line that has an op's own words.  Each keyword counts 1."""
+VOTING_OPS = 12
+LOOKAHEAD_LINES = 3_000
+"""The number of ops that choose an offset, and the number of lines that they choose among."""
+NEXT_LINES = 5
+"""The number of lines after the last match in which an op's words count at any time."""
+SEARCHES_MAX = 60
+"""Maximum number of searches through LOOKAHEAD_LINES lines for one log."""
+MISSES_MAX = 200
+"""Maximum number of ops that are looked for in vain in a log without timestamps."""
+CANDIDATES_MAX = 100
+"""Maximum number of lines with the right time whose words are compared."""
+
+_QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
+"""A part of a reason that no log escapes."""
+_OP_WORDS = {"started": "start", "act": "act", "lead": "lead", "want": "want"}
+_ROLE_WORDS = {"LEADING": "lead", "FOLLOWING": "follow", "LOOKING": "looking", "OBSERVING": "observ"}
+
+
+class ServerOp(NamedTuple):
+    """What is needed of an op to find its line."""
+
+    op: int
+    time: int
+    host_time: int | None
+    error_ns: int
+    quote: bytes
+    """The server's own words, in lower case; empty if the op has none."""
+    keywords: tuple[bytes, ...]
+    """Words that its line is likely to have."""
+    is_error: bool
+
+    @property
+    def clock(self) -> int:
+        """Its time on its host's clock if that is known, or else on the run's."""
+        return self.time if self.host_time is None else self.host_time
+
+    def likeness(self, line: bytes) -> int:
+        """How many of its words a line in lower case has.  The quote counts for more than all others."""
+        return (QUOTED if self.quote and self.quote in line else 0) + sum(word in line for word in self.keywords)
+
+
+def server_op(op: Op) -> ServerOp | None:
+    """None if ops of this kind do not come from a log."""
+    value = as_dict(op.value)
+    is_from_disk = "count" in value and op.f != "symptom"  # errors found on the disk are counted
+    if op.f not in ("state", "started", "complaint", "symptom", "act", "lead", "want") or is_from_disk:
+        return None
+    quote = _QUOTE.search(str(value.get("line" if op.f in ("complaint", "symptom") else "reason") or "")[:500])
+    role = _OP_WORDS.get(op.f) or _ROLE_WORDS.get(str(value.get("role")))
+    words = (role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
+    text, keywords = _lower(quote[0].strip() if quote else ""), tuple(_lower(word) for word in words if word)
+    return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, keywords, op.f == "complaint")
+
+
+def _lower(value: object) -> bytes:
+    return _encoded(str(value)[:60])
+
+
+@lru_cache(maxsize=1024)  # so that ops share their words
+def _encoded(text: str) -> bytes:
+    return text.encode(errors="replace").lower()
+
+
+class Matcher:
+    """Matches the ops of one server with the lines of one log.
+
+    `offset` is how far its timestamps are ahead of the run's clock, if that is known and never changes.
+    """
+
+    def __init__(self, file: LogFile, ops: Sequence[ServerOp], offset: int | None = None) -> None:
+        self._file = file
+        self._known_offset = offset
+        self._ops = [op for op in ops if op.host_time is not None] or ops
+        self._row = 0
+        """The line of the last match."""
+        self._scanned = 0
+        """The lines before this one are too early for the next op."""
+        self._searches = 0
+        self.doubtful: set[int] = set()
+        """The ops whose match is good enough to estimate a time, but not to name the line."""
+
+    def matches(self) -> list[tuple[ServerOp, int]]:
+        """The ops that have a line, each with its row.  Raises OSError."""
+        return list(self._by_time() if self._file.has_stamps else self._by_words())
+
+    def _by_time(self) -> Iterator[tuple[ServerOp, int]]:
+        offset, known = None, self._known_offset
+        misses = {False: 0, True: 0}  # of errors apart: they may be all that a log has
+        for position, op in enumerate(self._ops):
+            offset = offset if known is None else known + op.time - op.clock
+            row = None if offset is None else self._line_at(op, offset)
+            # An op may have no line at all.  So search only after 0, 1, 2, 4, ... misses in a row.
+            is_due = row is None and known is None and misses[op.is_error].bit_count() <= 1
+            if is_due and (vote := self._vote(position, offset)) is not None:
+                offset, self._scanned = vote, self._row
+                row = self._line_at(op, offset)
+            if row is None and offset is not None:
+                row = self._next_quote(op)
+            misses[op.is_error] = misses[op.is_error] + 1 if row is None else 0
+            if row is not None:
+                self._row = row
+                yield op, row
+
+    def _next_quote(self, op: ServerOp) -> int | None:
+        """One of the very next lines, if it has the op's own words.  No offset holds while a clock runs fast."""
+        rows = range(self._row + 1, len(self._file) if op.quote else 0)[:NEXT_LINES]
+        lines = zip(rows, self._file.read(rows), strict=True)
+        return next((row for row, line in lines if op.quote in line.lower()), None)
+
+    def _tolerance_ns(self, op: ServerOp) -> int:
+        return op.error_ns + self._file.resolution_ns + SLACK_NS
+
+    def _line_at(self, op: ServerOp, offset: int) -> int | None:
+        stamps, stamp, tolerance_ns = self._file.stamps, op.clock + offset, self._tolerance_ns(op)
+        while self._scanned < len(stamps) and stamps[self._scanned] < stamp - tolerance_ns:
+            self._scanned += 1
+        first = max(self._row, self._scanned)
+        nearby = range(first, min(len(stamps), first + CANDIDATES_MAX))
+        rows = [row for row in nearby if abs(stamps[row] - stamp) <= tolerance_ns]
+        if not rows or (len(rows) == 1 and op.error_ns <= PRECISE_NS):
+            return rows[0] if rows else None
+        ranks = []
+        for row, line in zip(rows, self._file.read(rows), strict=True):
+            likeness, distance_ns = op.likeness(line.lower()), abs(stamps[row] - stamp)
+            ranks.append((likeness >= QUOTED, distance_ns < SAME_TIME_NS, likeness, row != self._row, -distance_ns))
+        best = max(ranks)
+        _, is_same_time, likeness, *_ = best
+        if not is_same_time and likeness < (1 if op.error_ns <= PRECISE_NS else 2):
+            self.doubtful.add(op.op)
+        return rows[ranks.index(best)]
+
+    def _lines_ahead(self) -> dict[int, bytes]:
+        """The next lines in lower case, by row; none once the searches are used up."""
+        self._searches += 1
+        rows = range(self._row, len(self._file) if self._searches <= SEARCHES_MAX else 0)[:LOOKAHEAD_LINES]
+        return {row: line.lower() for row, line in zip(rows, self._file.read(rows), strict=True)}
+
+    def _vote(self, position: int, current: int | None) -> int | None:
+        """The best offset that gives this op a line; None if the current one suits the next ops as well."""
+        stamps, voters = self._file.stamps, self._ops[position : position + VOTING_OPS]
+        lines = sorted((stamps[row], line) for row, line in self._lines_ahead().items() if stamps[row] != NO_STAMP)
+        likenesses = [[op.likeness(line) for _, line in lines] for op in voters]
+        times = [stamp for stamp, _ in lines]
+
+        def support(offset: int) -> float:
+            return sum(self._fit(op, offset, times, of_op) for op, of_op in zip(voters, likenesses, strict=True))
+
+        ranked = sorted(range(len(times)), key=likenesses[0].__getitem__, reverse=True)
+        offsets = [times[index] - voters[0].clock for index in ranked[:CANDIDATES_MAX]]
+        best = max(offsets, key=support, default=None)
+        # A single op fits some line under any offset, so that proves nothing unless the line quotes it.
+        needed = QUOTED if current is None else QUOTED + support(current)
+        return best if best is not None and support(best) > needed else None
+
+    def _fit(self, op: ServerOp, offset: int, times: Sequence[int], likenesses: Sequence[int]) -> float:
+        """How well the best of the lines at an op's time suits it; 0 if there is none."""
+        stamp, tolerance_ns = op.clock + offset, self._tolerance_ns(op)
+        nearby = range(bisect_left(times, stamp - tolerance_ns), bisect_left(times, stamp + tolerance_ns))
+        fits = (1 + likenesses[i] - abs(times[i] - stamp) / tolerance_ns for i in islice(nearby, CANDIDATES_MAX))
+        return max(fits, default=0.0)
+
+    def _by_words(self) -> Iterator[tuple[ServerOp, int]]:
+        lines: dict[int, bytes] = {}
+        start = misses = 0
+
+        def is_new(row: int) -> bool:
+            return lines[row] != lines.get(row - 1)
+
+        for op in self._ops:
+            if not lines or (len(lines) == LOOKAHEAD_LINES and start - self._row > LOOKAHEAD_LINES // 2):
+                self._row = start
+                lines = self._lines_ahead()
+            needed = QUOTED if op.quote else max(1, min(2, len(op.keywords)))
+            rows = range(start, self._row + len(lines))
+            row = next((row for row in rows if op.likeness(lines[row]) >= needed and is_new(row)), None)
+            if row is not None:
+                start = row + 1
+                if not op.quote:
+                    self.doubtful.add(op.op)
+                yield op, row
+            elif (misses := misses + 1) > MISSES_MAX:
+                return

@@ -1,0 +1,269 @@
+"""The servers' logs on the run's clock, and the line that each op came from.
+
+A server's logs are the files in its folder of the run that are named like logs, and the one that the run followed.
+`log_file` reads them, `log_matching` finds the lines of ops where the run recorded none, and `log_times` dates them.
+
+The folder may come from anybody.  So links are not followed, only regular files are read, and there are limits on
+their number and size.  Whatever is left out is in `notes`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from bisect import bisect_left, bisect_right
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.formatting import as_dict, thousands, visible
+from onethrone.harness.report.server_logs.candidate_log import in_words
+from onethrone.harness.report.server_logs.log_file import ERROR, LogFile
+from onethrone.harness.report.server_logs.log_matching import Matcher, ServerOp, server_op
+from onethrone.harness.report.server_logs.log_times import Evidence, LogClock, Span, Window, zone_offset
+from onethrone.harness.results import log_index
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.systems.logs import log_layout
+from onethrone.harness.systems.logs.log_formats import Level
+from onethrone.harness.systems.logs.log_layout import LEVELS
+
+TEXT_LENGTH_MAX = 1_000
+"""Maximum number of characters of a line that are shown."""
+CONTEXT_LINES = 3
+CONTEXT_NS = 500_000_000
+"""Maximum number of lines that are quoted before the line of an op, and their maximum distance from it."""
+SCANNED_LINES_MAX = 50_000
+FIRST_LINES, LAST_LINES = 10, 40
+"""Maximum number of one server's lines that are read for a span, and that are quoted of it."""
+FILES_MAX = 8
+"""Maximum number of logs of one server."""
+LINES_MAX = 3_000_000
+BYTES_MAX = 2 << 30
+"""Maximum number of lines, and of bytes, that are read of all logs together."""
+BATCHES_MAX = 1_000_000
+"""Maximum number of entries that are read of the run's index."""
+
+_EVENTS = "events.jsonl"
+"""Where the servers that we bring report their state."""
+_LOG_NAME = re.compile(r".*\.(?:log|out|err)(?:[.-][\d.-]+)?(?:\.(?P<packed>gz|xz|bz2|zst))?|std(?:out|err)")
+_COLOR = re.compile(r"\x1b\[[\d;]{0,30}m")
+
+
+class LogLine(NamedTuple):
+    """A line of a server's log.  Its texts are truncated, and have no control characters."""
+
+    host: str
+    file: str
+    """Relative to the run's folder."""
+    number: int
+    """From 1."""
+    time: int
+    """Nanoseconds of the run."""
+    estimated: bool
+    """Whether `time` comes from its neighbors, or from when it was read, and not from a timestamp that we trust."""
+    level: Level
+    text: str
+    message: str
+    """The text without its timestamp and level."""
+    is_record: bool = False
+    """Whether it is Onethrone's own record of what a candidate did."""
+
+    @property
+    def place(self) -> str:
+        """Such as `n2/server.log:123`."""
+        return f"{self.file}:{self.number}"
+
+
+class ServerLogs:
+    """Feed it every op in the order of the file, and then call `read`.  Until then it has no lines."""
+
+    def __init__(self) -> None:
+        self.files: list[LogFile] = []
+        self.sources: dict[int, tuple[LogFile, int]] = {}
+        """By op, the file and the row of its line."""
+        self.inferred: set[LogFile] = set()
+        """The files whose lines were matched with ops afterwards, not recorded."""
+        self.cited: list[LogLine] = []
+        self.notes: list[str] = []
+        self._ops: defaultdict[str, list[ServerOp]] = defaultdict(list)
+        self._is_simulated = False
+
+    def feed(self, op: Op) -> None:
+        if (op.process, op.f) == ("controller", "run"):
+            self._is_simulated = as_dict(op.value).get("simulated") is True
+        elif isinstance(op.process, str) and not self._is_simulated and (candidate := server_op(op)) is not None:
+            self._ops[op.process].append(candidate)
+
+    def line_of(self, op_index: int) -> LogLine | None:
+        """The line that an op came from."""
+        if op_index not in self.sources:
+            return None
+        file, row = self.sources[op_index]
+        return next(lines_of(file, [row]), None)
+
+    def between(self, host: str, since: int, until: int) -> Iterator[LogLine]:
+        """A server's lines from `since` to `until`, both included, in order of time.  They are read as you go."""
+        of_each_file = (
+            lines_of(file, range(bisect_left(file.times, since), bisect_right(file.times, until)))
+            for file in self.files
+            if file.host == host
+        )
+        return merge(*of_each_file, key=lambda line: line.time)
+
+    def leading_to(self, op_indexes: Iterable[int]) -> list[LogLine]:
+        """The lines that these ops came from, each after the few that precede it, in order of time."""
+        lines: dict[str, LogLine] = {}
+        for source in filter(None, map(self.line_of, op_indexes)):
+            earlier = self.between(source.host, source.time - CONTEXT_NS, source.time)
+            context = deque((line for line in earlier if line.place != source.place), CONTEXT_LINES)
+            lines |= {line.place: line for line in (*context, source)}
+        return sorted(lines.values(), key=lambda line: (line.time, line.file, line.number))
+
+    def during(self, hosts: Iterable[str], span: Span | None) -> list[LogLine]:
+        """What these servers logged in a span, in order of time.  Of a long log, its beginning and its end."""
+        lines: list[LogLine] = []
+        for host in hosts if span else ():
+            distinct = list(_distinct(islice(self.between(host, *(span or (0, 0))), SCANNED_LINES_MAX)))
+            lines += distinct[:FIRST_LINES] + distinct[FIRST_LINES:][-LAST_LINES:]
+        return sorted(lines, key=lambda line: (line.time, line.file, line.number))
+
+    def cite(self, line: LogLine) -> LogLine:
+        """Notes that the report quotes this line, so that the page has it however the logs are cut."""
+        self.cited.append(line)
+        return line
+
+    def read(self, folder: Path | None, timeline: Timeline) -> None:
+        """Reads and dates the logs in a run's folder."""
+        if folder is None:
+            return
+        batches: defaultdict[tuple[str, str], list[log_index.Batch]] = defaultdict(list)
+        for batch in islice(log_index.read(folder), BATCHES_MAX):
+            batches[batch.host, batch.file].append(batch)
+        firsts = (of_file[0] for of_file in batches.values())
+        wall_offsets = {batch.host: batch.wall - batch.until for batch in firsts if batch.wall is not None}
+        names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
+        evidence: dict[LogFile, Evidence] = {}
+        has_days = timeline.run is not None and timeline.run.imported is not None
+        for host, name in names:
+            try:
+                file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
+                file.is_candidate = host in timeline.candidates
+                if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
+                    evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
+            except OSError as error:
+                self.notes.append(visible(f"{host}/{name} cannot be read: {error.strerror}."))
+        offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
+        usual_offset = next((offset for offset in offsets if offset is not None), None)
+        for file, known in evidence.items():
+            LogClock(file, known, usual_offset).date_lines()
+            if file in self.inferred and not file.has_stamps:
+                file.estimated = bytearray(b"\1" * len(file))
+        self._note_missing(folder, timeline)
+        self._ops.clear()
+
+    def _note_missing(self, folder: Path, timeline: Timeline) -> None:
+        is_on_hosts = os.path.exists(RunFolder(folder, folder).log)
+        hosts = [host for host in timeline.transitions if all(file.host != host for file in self.files)]
+        if hosts and is_on_hosts:
+            reason = "nothing was logged, or the log was not fetched from the host"
+            self.notes.append(visible(f"There is no log of {', '.join(hosts)}: {reason}."))
+
+    def _names(self, folder: Path, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
+        """The names of a server's logs, with its events last."""
+        present: list[str] = []
+        if host not in ("", ".", "..") and "/" not in host and not os.path.islink(folder / host):
+            with contextlib.suppress(OSError, ValueError):
+                present = os.listdir(folder / host)
+        logs = {name: match["packed"] for name in present if (match := _LOG_NAME.fullmatch(name))}
+        known = {_EVENTS, *(name for owner, name in followed if owner == host)}.intersection(present)
+        names = [name for name, packed in logs.items() if not packed]
+        names = sorted({*names, *known}, key=lambda name: (name not in known, len(name), name))[:FILES_MAX]
+        if left_out := sorted(logs.keys() - names):
+            self.notes.append(visible(f"These logs of {host} were not read: {', '.join(left_out[:FILES_MAX])}."))
+        return sorted(names, key=lambda name: name == _EVENTS)
+
+    def _has_lines_for_its_ops(self, host: str) -> bool:
+        """Whether the server's text log says all that its events do, so that they would only repeat it."""
+        quotes = [op.op in self.sources for op in self._ops[host] if op.quote and not op.is_error]
+        return bool(quotes) and all(quotes)
+
+    def _add(
+        self, file: LogFile, batches: Sequence[log_index.Batch], wall_offset: int | None, timeline: Timeline
+    ) -> Evidence:
+        self.files.append(file)
+        if not file.is_complete:
+            self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
+        ops, skews = self._ops[file.host], _skews(timeline, file.host)
+        run = (ops[0].time if ops else 0, timeline.now)
+        if self._is_simulated:  # the simulator stamps lines with the run's time, and logs no state
+            return Evidence({}, [], [], run, offset=0)
+        windows, rows = _recorded(file, batches)
+        offset = None if windows or wall_offset is None else zone_offset(file, wall_offset, timeline.now)
+        matcher = Matcher(file, ops, None if skews else offset)
+        matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else matcher.matches()
+        for op, row in (match for match in matches if match[0].op not in matcher.doubtful):
+            if windows or op.op not in self.sources or file.name == _EVENTS:
+                self.sources[op.op] = (file, row)
+            if op.is_error:
+                file.levels[row] = ERROR
+        if not windows:
+            self.inferred.add(file)
+        return Evidence({row: op.time for op, row in matches}, windows, skews, run, offset)
+
+
+def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Leaves out lines without words, and repetitions that differ only in numbers.
+
+    Stack traces stay whole.  So do a candidate's acts: the late ones are the proof.
+    """
+    seen: set[str] = set()
+    for line in lines:
+        gist = re.sub(r"[\W\d]+", "", line.message)
+        if gist and (gist not in seen or line.is_record or line.text[:1].isspace()):
+            seen.add(gist)
+            yield line
+
+
+def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[Window], dict[int, int]]:
+    """The windows of a file, and the row of each op.  A batch that does not fit the file is ignored."""
+    kept: list[tuple[Window, log_index.Batch]] = []
+    for batch in batches:
+        while kept and kept[-1][1].offset >= batch.offset:  # a power cut took these lines, and others replaced them
+            kept.pop()
+        row = file.row_at(batch.offset)
+        if row is not None:
+            if kept and kept[-1][0].end > row:
+                kept[-1] = (kept[-1][0]._replace(end=row), kept[-1][1])
+            kept.append((Window(row, min(len(file), row + batch.count), batch.since, batch.until), batch))
+    rows = {op: window.row + nth for window, batch in kept for nth, op in batch.ops if window.row + nth < window.end}
+    return [window for window, _ in kept], rows
+
+
+def _skews(timeline: Timeline, host: str) -> list[Span]:
+    faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.affected("clock"))
+    return [(fault.since, timeline.until(fault)) for fault in faults]
+
+
+def lines_of(file: LogFile, rows: Sequence[int]) -> Iterator[LogLine]:
+    """These lines of a file; fewer if it can no longer be read."""
+    host, path = visible(file.host), visible(file.path)
+    with contextlib.suppress(OSError):
+        for row, data in zip(rows, file.read(rows), strict=True):
+            raw = _COLOR.sub("", data.decode(errors="backslashreplace"))
+            text = in_words(raw) if file.is_candidate else raw
+            shown, message = (_shown(part, file.size_of(row)) for part in (text, log_layout.message(text)))
+            level, estimated = LEVELS[file.levels[row]], bool(file.estimated[row])
+            yield LogLine(host, path, row + 1, file.times[row], estimated, level, shown, message, text != raw)
+
+
+def _shown(text: str, size: int) -> str:
+    escaped = visible(text[: TEXT_LENGTH_MAX + 1]).replace("\n", "\\n")
+    if len(escaped) <= TEXT_LENGTH_MAX:
+        return escaped
+    return f"{escaped[:TEXT_LENGTH_MAX]} ... ({thousands(size)} bytes in all)"

@@ -1,0 +1,1 @@
+"""The data from which the page's script draws the timeline."""

@@ -1,0 +1,1 @@
+"""The controller's part in applying a fault to hosts."""

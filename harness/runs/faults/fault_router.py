@@ -1,0 +1,161 @@
+"""Takes each request of a fault to whoever applies it: an injector, the power command, or the mover of hosts."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from onethrone.checker import synonyms
+from onethrone.harness.hosts import reboots
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.plan import latency
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.faults.moves import Moves
+from onethrone.harness.runs.faults.power_faults import PowerFaults
+from onethrone.harness.runs.faults.rejoin_checks import RejoinChecks
+from onethrone.harness.runs.servers import releases
+from onethrone.harness.runs.servers.installation import Installation
+from onethrone.harness.runs.servers.intake import Intake
+from onethrone.harness.systems.interface import System
+from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
+from onethrone.nemesis.kinds.backends import SNAPSHOTS
+from onethrone.nemesis.kinds.interface import POWER_COMMAND
+
+CLOCK_ACTIONS = {kind.request["do"] for kind in KINDS.values() if kind.effect == "clock"}
+"""The requests after which a server's lines may have wrong times."""
+
+ANSWER_S = 10.0
+"""Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
+
+
+class FaultRouter:
+    """Prepares the hosts for faults, and sends them.  `reboot(host, log_tails)` restarts a host after a power cut."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        cluster: Cluster,
+        system: System,
+        installation: Installation,
+        injectors: Injectors,
+        intake: Intake,
+        monitor: ClusterMonitor,
+        reboot: Callable[[str, str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._installation = installation
+        self._injectors = injectors
+        self._intake = intake
+        self._monitor = monitor
+        self._system = system
+        self._latency = latency.as_fault(plan.nemesis, cluster.servers)
+        self.power = PowerFaults(
+            cluster, injectors, plan.nemesis.heal_after_s, self._on_power_loss, reboot, self._log_tails
+        )
+        self.moves = Moves(cluster, injectors, installation.specs, installation.directory)
+        self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail)
+
+    def prepare_backends(self, deadline_s: float) -> None:
+        """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
+        for backend in BACKENDS.values():
+            if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
+                paths = {
+                    host: f"{self._installation.directory}/{self._installation.servers[host].data_dir}"
+                    for host in hosts
+                }
+                self._injectors.expect_all(
+                    {host: Request(do=backend.prepare, path=paths[host]) for host in hosts}, deadline_s
+                )
+
+    def start_latency(self, deadline_s: float, hosts: Collection[str] = ()) -> None:
+        """Put the plan's latency in force on these hosts, or on all.  Raises HostError."""
+        if self._latency is not None:
+            requests = self._latency.requests(self._cluster.addresses)
+            self._injectors.expect_all(
+                {host: self._completed(host, requests[host]) for host in hosts or requests}, deadline_s
+            )
+
+    def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
+        """End the plan's latency, and return what each host has measured.  The shutdown retries where this fails."""
+        if self._latency is None:
+            return {}
+        answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
+        return {host: answer.verified for host, answer in answers.items() if answer.ok}
+
+    def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
+        """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
+        if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
+            self._injectors.expect_all(requests, deadline_s)
+
+    def sync_data(self, hosts: Collection[str], deadline_s: float) -> None:
+        """Let all that these servers have written so far count as synced in a power cut.  Raises HostError."""
+        if hosts := [host for host in self._cluster.hosts_with(SNAPSHOTS) if host in hosts]:
+            self._injectors.expect_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
+
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        """Apply these requests at one instant.  Both they and the answers are by host."""
+        requests = {host: self._completed(host, request) for host, request in requests.items()}
+        if any(_is_for_power_command(request) for request in requests.values()):
+            return self.power.send_all(requests)
+        if self.moves.handles(requests):
+            return self.moves.send_all(requests, deadline_s)
+        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        requests = {host: self.rejoin_checks.with_outcome(host, request) for host, request in requests.items()}
+        answers = self._injectors.send_all(requests, deadline_s)
+        for host, answer in answers.items():
+            if answer.verified.get("on_probation"):
+                self._intake.changed_data.add(host)
+                self.rejoin_checks.begin(host, requests[host]["fault"])
+        return answers
+
+    def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
+        """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""
+        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
+        armed = {}
+        for host, request in requests.items():
+            events = synonyms.SynonymDict(self._installation.release_on[host].system.server(host).events)
+            path, lines = self._intake.log_path(host), events[when.event]
+            armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **bounds}}
+        return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
+
+    def _completed(self, host: str, request: Request) -> Request:
+        """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
+        for name in request.get("backends", ()):
+            if host in self._cluster.hosts_with(BACKENDS[name]):
+                request = {**request, "backend": name}
+                break
+        if request["do"] == "upgrade":
+            release = self._installation.releases[request["version"]]
+            fields = releases.switch_fields(
+                host, self._installation.directory, release, self._installation.releases.values()
+            )
+            return {**request, **fields, "server": self._installation.definition(host, release)}
+        if "clients" in request:
+            return {**request, "clients": self._client_access(host) | request["clients"]}
+        return request
+
+    def _client_access(self, host: str) -> dict[str, Any]:
+        """How clients reach a server.  The other servers are spared, because they may use the same ports."""
+        profile, server = self._system.profile(), self._installation.servers[host]
+        ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
+        ports = ports.union([server.client_port or profile.default_port]) - {0}
+        peers = [name for name in self._installation.servers if name not in self._monitor.candidates]
+        spared = [address for name in peers for address in self._cluster.addresses[name]]
+        return {"ports": sorted(ports), "spared": spared, "user": server.user}
+
+    def _on_power_loss(self, host: str) -> None:
+        """The host has lost power.  Its server's last lines have arrived."""
+        self._monitor.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
+
+    def _log_tails(self, host: str) -> str:
+        return reboots.save_log_tails(self._installation.folders[host], self._installation.servers[host].logs)
+
+
+def _is_for_power_command(request: Request) -> bool:
+    return request.get("by") == POWER_COMMAND and request.get("backend") != SNAPSHOTS.name

@@ -1,0 +1,199 @@
+"""The faults that a live cluster can be asked for, and the storms that it can draw.
+
+A scheduled run knows its faults before it starts a server.  A live cluster does not.  Most kinds need no preparation,
+and are always there.  Those that change how a server starts (a library for its clock, a disk of its own) have to be
+announced in the plan's `kinds`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import Plan, all_hosts, host_names, hosts_of_services
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.nemesis import SEED_MAX, storm, target_lists
+from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.interface import ENDLESS_S
+from onethrone.nemesis.kinds.members import MemberKind
+from onethrone.nemesis.kinds.new_address import LATE_S
+from onethrone.nemesis.recording import Recording
+from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
+from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
+
+UNANNOUNCED = "it has to be prepared before the servers start"
+WORDS = tuple(word for word in TARGETS if word != REPORTER)
+TURN = 4
+"""The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
+
+
+def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
+    """A host's capabilities, less those that need a preparation, and that it uses for none of these kinds."""
+    used = {KINDS[kind].backend_on(capabilities) for kind in kinds if kind in KINDS}
+    unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
+    return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
+
+
+class LiveFaults:
+    """What this system can do on these hosts.
+
+    Attributes:
+        schedule: A schedule without faults, which has conditions.
+        capabilities: Those of the hosts, less the ones that need a preparation that nobody asked for.
+        prepare: Puts on the hosts what these faults need.  Raises UsageError and HostError.
+    """
+
+    def __init__(self, plan: Plan, system: System, ensemble: Ensemble, capabilities: run_schedule.Capabilities) -> None:
+        """Raises UsageError if no host can do a kind that the plan announces."""
+        self.plan = plan
+        self.profile = profile = system.profile()
+        self.prepare: Callable[[Sequence[Fault]], None] = lambda faults: None
+        self._system = system
+        self._ensemble = ensemble
+        self._hosts = host_names(plan)
+        self.capabilities = {host: _announced(plan.nemesis.kinds, own) for host, own in capabilities.items()}
+        lease_s = profile.lease_time_s
+        servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
+        empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
+        self.schedule = Recording(empty).schedule(0.0)
+        self.check_kinds(plan.nemesis.kinds)
+
+    def request(
+        self, kind: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
+    ) -> Fault:
+        """A valid fault, with the usual values for what was left out.  Raises UsageError.
+
+        Its `for_s` is None if it lasts until it is stopped.
+        """
+        self._check_names([kind])
+        text = ", ".join(map(self._target, targets)) or KINDS[kind].usual_targets
+        if KINDS[kind].shaped and text and not shape:
+            shape = "isolate" if len(targets) == 1 and target_lists.one_each(target_lists.parse(text)) else "split"
+            shape = "isolate" if text == "all" or set(targets) >= set(self._hosts) else shape
+        if params.get("copy_at_s"):
+            raise UsageError(
+                "a live cluster has one copy of its data, from when it started",
+                where=f"{kind}: copy_at_s",
+                remedy="Leave it out, or write a schedule.",
+            )
+        if for_s is None and params.get(LATE_S):  # the server starts at once, and has to in a repeat, too
+            params = {**params, LATE_S: ENDLESS_S}
+        fault = Fault("f0", kind, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params))
+        try:
+            check(fault)
+        except FaultError as error:
+            raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
+        if why := run_schedule.why_no_change(self.plan, self._system, fault):
+            raise UsageError(why, where=kind)
+        stores = len(self._hosts) - len(self.profile.candidates)
+        for mistake in replace(self.schedule, faults=(fault,)).missing_roles(stores, len(self.profile.candidates)):
+            raise UsageError(mistake.message, where=kind)
+        if len(KINDS[kind].parts(fault, self.schedule.servers)) == 1:
+            return replace(fault, for_s=for_s)
+        if text not in WORDS:
+            raise UsageError(
+                f"a {kind} is several faults in a row, and each chooses its own servers",
+                remedy=f"Leave the targets out, or give one symbolic target, such as {KINDS[kind].usual_targets!r}.",
+            )
+        return fault
+
+    def check_hosts(self, kind: str, hosts: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+        """Raises UsageError unless these hosts can do a fault of this kind, after faults of those kinds."""
+        by_reason: dict[str, list[str]] = {}
+        for host in hosts:
+            if reason := self._refusal(kind, host):
+                by_reason.setdefault(UNANNOUNCED if UNANNOUNCED in reason else reason, []).append(host)
+        if by_reason:
+            announce = f"Announce it when you create the cluster: kinds={[*self.plan.nemesis.kinds, kind]}."
+            raise UsageError(
+                "\n".join(f"{join_names(names)} cannot do {kind}: {why}" for why, names in by_reason.items()),
+                remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
+            )
+        if together := conflicts({kind, *earlier_kinds, *self.plan.nemesis.kinds}):
+            raise UsageError("\n".join(together))
+
+    def check_members(self, fault: Fault, view: ClusterView) -> None:
+        """Raises UsageError if the fault is impossible with the members of this instant."""
+        if not isinstance(kind := KINDS[fault.kind], MemberKind):
+            names = target_lists.names(fault.targets) if kind.effect in ("down", "paused") else ()
+            if any(name == SPARE or target_lists.host_of(name) in view.spares for name in names):
+                raise UsageError("a spare host has no server yet", where=fault.kind, remedy="Add it first.")
+            return
+        if (rules := self._system.server(self._hosts[0]).membership) and not rules.enabled:
+            remedy = "Give spares= when you create the cluster; spares=0 is enough to remove servers."
+            raise UsageError(f"{self.profile.name} was started with fixed members", where=fault.kind, remedy=remedy)
+        if kind.takes_spare(fault) and not view.spares:
+            remedy = f"Ask for more when you create the cluster: spares={len(self._ensemble.spares) + 1}."
+            raise UsageError(f"{fault.kind} needs a spare host, and none is left", remedy=remedy)
+        host = target_lists.host_of(fault.targets)
+        if host in view.hosts and (host in view.servers) != kind.removes:
+            raise UsageError(f"{host} is {'not a member' if kind.removes else 'a member already'}", where=fault.kind)
+
+    def storm(self, kinds: Collection[str], number: int, damaged: str = "") -> Schedule:
+        """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError.
+
+        `damaged` is the id of a fault by which an earlier storm has changed a server's data.
+        """
+        plan = self.plan.replace(
+            seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
+            nemesis=replace(self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, triggers=0.0),
+            time=replace(self.plan.time, limit_s=0.0),
+        )
+        drawn = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
+        faults = [fault for fault in drawn.faults if fault.for_s is not None]
+        if not faults:
+            raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
+        self.prepare(faults)
+        moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
+        return self.alone(storm.numbered(moved, f"s{number}f", damaged))
+
+    def alone(self, faults: tuple[Fault, ...]) -> Schedule:
+        """A schedule that ends with the last of these faults."""
+        end_s = max(part.at_s + (part.for_s or 0.0) for fault in faults for part in self.parts(fault))
+        return Schedule.storm_only(faults, servers=self.schedule.servers, end_s=end_s, seed=self.plan.seed)
+
+    def parts(self, fault: Fault) -> Sequence[Fault]:
+        return KINDS[fault.kind].parts(fault, self.schedule.servers)
+
+    def _several_parts_s(self) -> float:
+        turn_s = max(
+            TURN * self.profile.timing.detect_s, 2 * self.profile.timing.restart_s, 2 * self.schedule.lease_time_s
+        )
+        return round(self.schedule.servers * turn_s, 3)
+
+    def _target(self, target: str) -> str:
+        hosts = all_hosts(self.plan)
+        target = target if target in (*WORDS, *hosts) else hosts_of_services(self.plan).get(target, target)
+        if target in self.plan.nemesis.never:
+            raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
+        if target in hosts:
+            return target_lists.name_of(target)
+        if target not in WORDS:
+            raise UsageError(
+                f"there is no host or target {target!r}",
+                remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(WORDS)}.",
+            )
+        return target
+
+    def _refusal(self, kind: str, host: str) -> str:
+        lacking = KINDS[kind].why_not(self.capabilities[host])
+        return self._system.server(host).unsupported_faults.get(kind) or lacking
+
+    def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
+        """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""
+        self._check_names(kinds)
+        for kind in kinds:
+            if all(self._refusal(kind, host) for host in self._hosts):
+                self.check_hosts(kind, self._hosts)
+            self.check_hosts(kind, (), [*kinds, *earlier_kinds])
+
+    def _check_names(self, kinds: Collection[str]) -> None:
+        for kind in kinds:
+            if kind not in KINDS:
+                raise UsageError(f"there is no kind {kind!r} of fault{kind_hint(kind)}")

@@ -1,0 +1,533 @@
+"""The nemesis of a live cluster: it takes requests instead of following a schedule, and records them as one.
+
+The model.  It is a `NemesisDriver`, so its faults are verified, limited, leased and written to the history like those
+of any run.  A fault that a test asks for lasts until the test stops it.  A fault with a length of its own, and a storm,
+are small schedules, and a thread walks through each.  `nemesis.recording` turns all of them into one schedule, which is
+saved after every step.
+
+The rules:
+
+1.  A request that is wrong, or over the limits, raises UsageError and leaves no trace in the history.
+2.  A start or a stop returns when every host has verified it.  Otherwise it raises HarnessError with their reasons.
+3.  A test's wait is recorded as the condition of its next step, unless a thread walks through a schedule meanwhile.
+    A condition delays everything after it, so it would tear that schedule apart.
+4.  `recover` goes through both recovery phases.  The next fault begins the phase `storm` again.  The recorded schedule
+    has only the last recovery; an earlier one is a wait.
+
+Example:
+
+    with LiveNemesis(live_faults, path, send_all, addresses, recorder, monitor, progress, watch) as nemesis:
+        fault = nemesis.start("kill", ["leader"])
+        nemesis.stop(fault.id)
+        nemesis.recover()
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+from msgspec.structs import replace
+
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import files, signals
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.elections.interface import Watch
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.live_faults import LiveFaults
+from onethrone.harness.runs.scheduling.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
+from onethrone.nemesis import target_lists
+from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
+from onethrone.nemesis.kinds.backends import RELEASES
+from onethrone.nemesis.recording import Recording
+from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
+from onethrone.nemesis.scheduler import CHANGE, Commands, RecordOp
+from onethrone.nemesis.targets import ACTING, STORE_LEADER, hosts_of
+from onethrone.nemesis.timeline import PHASE, START, STOP, ScheduleCursor, TimelineEntry
+
+ANSWER_MAX_S = 600.0
+"""Maximum wait for a step.  Each request to a host has a far shorter deadline of its own."""
+CATCH_UP_S = 1.0
+"""Seconds between two times that the watch takes in the new ops, while nobody waits for it."""
+ABOUT_A_LEADER = ("leader", "majority-with-leader", "majority-without-leader", ACTING, STORE_LEADER)
+"""A request with one of these targets waits until there is a leader."""
+
+
+class StartedFault(NamedTuple):
+    """A fault that is in force.  `hosts` are its targets, or, if it has none, the hosts whose links it hits."""
+
+    id: str
+    kind: str
+    hosts: tuple[str, ...]
+
+
+@dataclass
+class _Tracked:
+    """What has become of a fault, over all of its parts."""
+
+    fault: Fault
+    parts: Sequence[Fault]
+    requested: bool
+    """Whether the test asked for it.  Otherwise it is a storm's."""
+    hosts: tuple[str, ...] = ()
+    begun: set[str] = field(default_factory=set)
+    verified: bool = False
+    error: str = ""
+    """Why a part of it was not in effect."""
+
+
+class _Walker(NamedTuple):
+    """A thread that walks through schedules, and the event that ends it."""
+
+    thread: threading.Thread
+    cancel: threading.Event
+
+
+class LiveNemesis(NemesisDriver):
+    """Use it as a context manager, in place of `run`.  Leaving it undoes every fault.  Thread-safe."""
+
+    _watch: Watch
+
+    def __init__(
+        self,
+        live_faults: LiveFaults,
+        path: Path,
+        send_all: SendAll,
+        addresses: Mapping[str, tuple[str, ...]],
+        recorder: Recorder,
+        monitor: ClusterMonitor,
+        progress: Progress,
+        watch: Watch,
+    ) -> None:
+        """`path` is where the recorded schedule is saved."""
+        plan = live_faults.plan
+        super().__init__(
+            replace(live_faults.schedule, duration_s=DURATION_MAX_S),
+            send_all,
+            addresses,
+            recorder,
+            monitor,
+            progress,
+            limits=run_schedule.limits_of(plan),
+            detect_s=live_faults.profile.timing.detect_s,
+            rejoin_s=plan.time.start_s,
+            watch=watch,
+            election=live_faults.profile.election,
+        )
+        self._live_faults = live_faults
+        self._path = path
+        self._pool = ThreadPoolExecutor(STEPS_AT_ONCE, thread_name_prefix="nemesis")
+        self._recording = Recording(live_faults.schedule)
+        self._zero_ns = recorder.now()
+        self._changed = threading.Condition(self._lock)
+        self._saving = threading.Lock()
+        self._changing = threading.Lock()
+        """Held during a change of members, so that the next one chooses its host afterwards."""
+        self._by_part: dict[str, _Tracked] = {}
+        self._walkers: dict[str, _Walker] = {}
+        """By the id of a fault that has a length of its own; "" is the storm's."""
+        self._requests = self._storms = 0
+        self._phase = ""
+        self._has_waited = False
+        self._interruption = threading.Event()
+        self._own = threading.local()
+        """`cancel` is the event that ends this thread's waits."""
+
+    def __enter__(self) -> Self:
+        self._zero_ns = self._recorder.now()
+        self._decide(lambda: self._enter_phase("calm"))
+        threading.Thread(target=self._keep_up, name="nemesis-watch", daemon=True).start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.interrupt()
+        try:
+            self._cancel(list(self._walkers))
+        finally:
+            self._undo_all(self._pool)
+            self._pool.shutdown()
+        if self._phase == "everyone":
+            self._decide(lambda: self._enter_phase("end"))
+
+    # ---- requests ----------------------------------------------------------------------------------------------------
+
+    def start(
+        self,
+        kind: str,
+        targets: Sequence[str] = (),
+        shape: str = "",
+        params: Mapping[str, Any] | None = None,
+        for_s: float | None = None,
+    ) -> StartedFault:
+        """Start a fault, and return when it is verified; one of several parts, when the first part is.
+
+        Args:
+            kind: A key of `nemesis.faults.KINDS`.
+            targets: Host names, and words of `nemesis.targets.TARGETS`.  A word about the leader waits for one.
+            shape: For a fault of links.  Default: the targets on one side, and all other servers on the other.
+            params: The kind's parameters.
+            for_s: Seconds after which it ends by itself.  Default: when it is stopped, or after its last part.
+
+        Raises:
+            UsageError: The request is wrong, the hosts cannot do it, or it would exceed the plan's limits.
+            HarnessError: No leader came, or the hosts did not verify the fault.  It has been undone.
+        """
+        request = self._live_faults.request(kind, targets, shape, params or {}, for_s)
+        if RELEASES in KINDS[kind].backends:
+            self._live_faults.check_kinds([kind])
+            self._live_faults.prepare([request])
+        self._own.cancel = self._interruption
+        with self._changing if KINDS[kind].changes_members else nullcontext():
+            return self._start_verified(request, for_s)
+
+    def _start_verified(self, request: Fault, for_s: float | None) -> StartedFault:
+        kind = request.kind
+        self._await_targets(request)
+        self._await_servers()
+        if self._own.cancel.is_set():
+            raise HarnessError(f"the {kind} was interrupted before it began")
+        tracked = self._start_parts(request) if len(self._live_faults.parts(request)) > 1 else self._start(request)
+        self._await(lambda: tracked.verified or (bool(tracked.error) and not self._is_active(tracked)))
+        if not tracked.verified:
+            self._cancel([tracked.fault.id])
+            self._end([tracked])
+            raise HarnessError(f"{tracked.fault.id} {kind} is not in effect: {tracked.error or self._breakdown()}")
+        if for_s is not None and len(tracked.parts) == 1:
+            self._spawn(tracked.fault.id, [tracked], partial(self._ends_within, for_s))
+        return StartedFault(tracked.fault.id, kind, tracked.hosts)
+
+    def stop(self, fault_id: str, *, at_once: bool = False) -> None:
+        """Undo a fault, and return when that is verified.  One with a length of its own runs to its end first,
+        unless it is to stop `at_once`.
+
+        Raises:
+            UsageError: No such fault was started.
+            HarnessError: A host did not undo it, or did not do a later part of it.
+        """
+        tracked = self._by_part.get(fault_id)
+        if tracked is None:
+            raise UsageError(f"there is no fault {fault_id!r}")
+        walker, interruption = self._walkers.get(fault_id), self._interruption
+        while walker is not None and walker.thread.is_alive() and not (at_once or interruption.is_set()):
+            walker.thread.join(POLL_S)
+        self._cancel([fault_id])
+        self._end([tracked])
+        self._check_undone([tracked])
+        if tracked.verified and tracked.error:
+            raise HarnessError(f"a part of {fault_id} {tracked.fault.kind} was not in effect: {tracked.error}")
+
+    def heal(self) -> None:
+        """End the storm and every fault now.  Raises HarnessError if a host did not undo one."""
+        self._cancel(list(self._walkers))
+        with self._lock:
+            faults = [tracked for tracked in self._tracked() if tracked.begun]
+        self._end(faults)
+        self._check_undone(faults)
+
+    def start_storm(self, kinds: Collection[str] = ()) -> None:
+        """Inject faults that are drawn from the seed, in the background, until `stop_storm`.
+
+        Args:
+            kinds: The kinds to draw from.  Default: those of the plan, or else the usual ones.
+
+        Raises:
+            UsageError: There is a storm already, or the hosts cannot do these kinds.
+        """
+        if "" in self._walkers:
+            raise UsageError("a storm is running already", remedy="End it before you start another.")
+        self._live_faults.check_kinds(kinds, self._kinds())
+        faults: list[_Tracked] = []
+        self._spawn("", faults, partial(self._walk_storms, self._draw(kinds), kinds, faults))
+
+    def stop_storm(self) -> None:
+        """End the storm, if there is one, and undo its faults.  Raises HarnessError if a host did not undo one."""
+        self._cancel([""])
+        with self._lock:
+            faults = [tracked for tracked in self._tracked() if tracked.begun and not tracked.requested]
+        self._end(faults)
+        self._check_undone(faults)
+
+    def waited(self) -> None:
+        """Take note that the test has waited for a leader, or for convergence, however briefly."""
+        with self._lock:
+            self._has_waited |= not any(walker.thread.is_alive() for walker in self._walkers.values())
+
+    def recover(self) -> bool:
+        """Heal, and go through the recovery phases.  Returns whether the cluster converged within the bound.
+
+        The phase stays `everyone` until the next fault.  Raises HarnessError if a host did not undo a fault.
+        """
+        interruption, has_converged = self._interruption, False
+        self.heal()
+        for phase in ("everyone",) if self._phase == "everyone" else ("majority", "everyone"):
+            self._decide(partial(self._enter_phase, phase))
+            has_converged = self._converges(interruption, None)
+        self._save()
+        return has_converged
+
+    def await_convergence(self, timeout_s: float | None = None) -> bool:
+        """Wait as a schedule's condition does, with the faults in force.  Returns whether the cluster converged.
+
+        Without `timeout_s`, the wait ends when the system's bound has passed.
+        """
+        return self._converges(self._interruption, timeout_s)
+
+    def _converges(self, interruption: threading.Event, timeout_s: float | None) -> bool:
+        self._own.cancel, end_s = interruption, self._now_s() + (DURATION_MAX_S if timeout_s is None else timeout_s)
+        self._watch.outcome()  # this ends a wait that was given up long ago
+        while (outcome := self._watch.outcome()) != CONVERGED:
+            if (outcome and timeout_s is None) or self._now_s() >= end_s or self._ends_within(POLL_S):
+                break
+        self.waited()
+        return outcome == CONVERGED
+
+    def interrupt(self) -> None:
+        """End the long waits of the calls that are in progress.  Later calls wait as usual."""
+        interruption, self._interruption = self._interruption, threading.Event()
+        interruption.set()
+
+    def in_force(self) -> list[StartedFault]:
+        """The faults that may be in force, in the order of their starts."""
+        with self._lock:
+            faults = [tracked for tracked in self._tracked() if self._is_active(tracked)]
+            return [StartedFault(tracked.fault.id, tracked.fault.kind, tracked.hosts) for tracked in faults]
+
+    def recorded(self) -> Schedule:
+        """The schedule that repeats what has happened so far."""
+        with self._lock:
+            return self._recording.schedule(self._now_s())
+
+    # ---- starting and stopping ---------------------------------------------------------------------------------------
+
+    def _await_targets(self, request: Fault) -> None:
+        words = [word for word in target_lists.names(request.targets) if word in ABOUT_A_LEADER]
+        of_store = bool(self._candidates) and not {"leader", ACTING}.intersection(words)
+        for _ in range(round(self._rejoin_s / POLL_S) if words else 0):
+            if self._monitor.view().leader if of_store else self._has_leader(self._monitor):
+                self.waited()
+                return
+            if self._ends_within(POLL_S):
+                return
+        if words:
+            raise HarnessError(f"the {request.kind} of {words[0]} did not begin: no leader for {self._rejoin_s:g} s")
+
+    def _start(self, request: Fault) -> _Tracked:
+        tracked: list[_Tracked] = []
+
+        def begin() -> Commands:
+            view = self._view()
+            fault = replace(request, id=f"f{self._requests + 1}", for_s=request.for_s or DURATION_MAX_S)
+            protected = frozenset(self._live_faults.plan.nemesis.never)
+            self._live_faults.check_members(fault, view)
+            resolved = self._recording.resolve(fault, replace(view, protected=protected))
+            self._live_faults.check_hosts(fault.kind, resolved.acting, self._kinds())
+            if not resolved.hosts:
+                raise UsageError(f"the {fault.kind} would hit nobody: {resolved.reason}")
+            if refusal := self._scheduler.refusal(resolved, view):
+                error = HarnessError if self._scheduler.undo_failures else UsageError
+                raise error(f"the {fault.kind} may not begin: {refusal}")
+            self._requests += 1
+            tracked.append(self._register(resolved.fault, requested=True))
+            return self._enter_phase("storm") + self._scheduler.on_request(resolved, view)
+
+        self._submit(self._pool, self._decide(begin))
+        return tracked[0]
+
+    def _start_parts(self, request: Fault) -> _Tracked:
+        self._live_faults.check_hosts(request.kind, hosts_of(request.targets, self._monitor.view()), self._kinds())
+        if refused := run_schedule.over_limits(self._live_faults.plan, self._live_faults.alone((request,))):
+            raise UsageError(f"the {request.kind} may not begin: {refused[request.id]}")
+        with self._lock:
+            self._requests += 1
+            tracked = self._register(replace(request, id=f"f{self._requests}"), requested=True)
+        cursor = ScheduleCursor(self._live_faults.alone((tracked.fault,)))
+        self._spawn(tracked.fault.id, [tracked], partial(self._walk, self._pool, cursor))
+        return tracked
+
+    def _register(self, fault: Fault, *, requested: bool) -> _Tracked:
+        tracked = _Tracked(fault, self._live_faults.parts(fault), requested)
+        self._by_part |= {part.id: tracked for part in tracked.parts}
+        return tracked
+
+    def _tracked(self) -> list[_Tracked]:
+        return [tracked for part, tracked in self._by_part.items() if part == tracked.fault.id]
+
+    def _kinds(self) -> set[str]:
+        return {tracked.fault.kind for tracked in list(self._by_part.values()) if tracked.begun}
+
+    def _is_active(self, tracked: _Tracked) -> bool:
+        return any(self._scheduler.is_active(part.id) for part in tracked.parts)
+
+    def _end(self, faults: Sequence[_Tracked]) -> None:
+        """Stop these faults, all at once, and wait for the answers of their hosts."""
+
+        def stop() -> Commands:
+            parts = [part for tracked in faults for part in tracked.parts if self._scheduler.is_active(part.id)]
+            entries = [TimelineEntry(0.0, STOP, fault=part) for part in parts]
+            return [command for entry in entries for command in self._scheduler.on_due(entry, self._view())]
+
+        self._submit(self._pool, self._decide(stop))
+        self._await(lambda: not any(map(self._is_active, faults)))
+
+    def _check_undone(self, faults: Sequence[_Tracked]) -> None:
+        parts = {part.id for tracked in faults for part in tracked.parts}
+        with self._lock:
+            problems = [failure.message for failure in self._scheduler.undo_failures if failure.fault.id in parts]
+            pending = [tracked.fault for tracked in faults if self._is_active(tracked)]
+        problems = problems or [f"{fault.id} {fault.kind} is not surely over: {self._breakdown()}" for fault in pending]
+        if problems:
+            raise HarnessError("\n".join(problems))
+
+    def _await(self, condition: Callable[[], bool]) -> None:
+        """Wait for answers of hosts, unless the harness fails."""
+        errors = len(self.errors)
+        with self._lock:
+            for slice_s in signals.slices(ANSWER_MAX_S):
+                if self._changed.wait_for(condition, slice_s) or self._recorder.failed.is_set():
+                    return
+                if len(self.errors) > errors or self._finished.is_set():
+                    return
+
+    def _breakdown(self) -> str:
+        """Why a step has no answer."""
+        return self._recorder.failure or next(reversed(self.errors), "its hosts did not answer")
+
+    # ---- threads that walk through schedules -------------------------------------------------------------------------
+
+    def _spawn(self, name: str, faults: list[_Tracked], walk: Callable[[], object]) -> None:
+        """Start a thread that calls `walk`, and then stops what is left of these faults."""
+
+        def main() -> None:
+            self._own.cancel = cancel
+            with self._catching(name or "the storm"):
+                try:
+                    walk()
+                finally:
+                    with self._lock:
+                        for tracked in (tracked for tracked in faults if not tracked.begun):
+                            tracked.error = "it was ended before it began"
+                    self._end(faults)
+
+        cancel = threading.Event()
+        thread = threading.Thread(target=main, name=f"nemesis-{name or 'storm'}", daemon=True)
+        with self._lock:
+            self._walkers[name] = _Walker(thread, cancel)
+            thread.start()
+
+    def _cancel(self, names: Collection[str]) -> None:
+        walkers = {name: walker for name in names if (walker := self._walkers.get(name))}
+        for walker in walkers.values():
+            walker.cancel.set()
+        for name, walker in walkers.items():
+            walker.thread.join(ANSWER_MAX_S)
+            with self._lock:
+                self._walkers.pop(name, None)
+
+    def _draw(self, kinds: Collection[str]) -> Schedule:
+        drawn = [tracked.fault for tracked in list(self._by_part.values()) if tracked.begun and not tracked.requested]
+        damaged = next((fault.id for fault in drawn if KINDS[fault.kind].alone), "")
+        schedule = self._live_faults.storm(kinds, self._storms + 1, damaged)
+        self._storms += 1
+        return schedule
+
+    def _walk_storms(self, schedule: Schedule, kinds: Collection[str], faults: list[_Tracked]) -> None:
+        """Walk through this storm, and through further ones."""
+        while True:
+            with self._lock:
+                faults[:] = [self._register(fault, requested=False) for fault in schedule.faults]
+            self._walk(self._pool, ScheduleCursor(schedule))
+            if self._ends_within(0.0):
+                return
+            schedule = self._draw(kinds)
+
+    def _keep_up(self) -> None:
+        with self._catching("the watch"):
+            while not self._finished.wait(CATCH_UP_S):
+                self._watch.catch_up()
+
+    # ---- what the driver does otherwise ------------------------------------------------------------------------------
+
+    def _ends_within(self, wait_s: float) -> bool:
+        return any(
+            self._own.cancel.wait(slice_s) or self._recorder.failed.is_set() or self.not_undone
+            for slice_s in signals.slices(wait_s)
+        )
+
+    def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
+        """The phases of a walker's schedule are not those of the run."""
+        if entry.step == START:
+            self._decide(lambda: self._enter_phase("storm"))
+        if entry.step != PHASE:
+            super()._on_due(pool, entry)
+
+    def _enter_phase(self, phase: str) -> Commands:
+        if phase == self._phase:
+            return []
+        self._phase = phase
+        self._recording.phase(phase, self._now_s())
+        return self._scheduler.on_due(TimelineEntry(0.0, PHASE, phase), self._view())
+
+    def _decide(self, decide: Callable[[], Commands]) -> list[Step]:
+        steps = super()._decide(decide)
+        self._save()
+        with self._lock:
+            self._changed.notify_all()
+        return steps
+
+    def _track(self, ops: list[RecordOp]) -> None:
+        super()._track(ops)
+        for op in ops:
+            if op.resolved is None:
+                continue
+            tracked = self._by_part[op.resolved.fault.id]
+            if op.value["step"] == CHANGE:
+                tracked.error = tracked.error or op.error or ""
+            elif op.type == "invoke":
+                (self._on_start if op.value["step"] == START else self._on_stop)(tracked, op)
+            elif op.value["step"] == START:
+                tracked.verified |= op.type == "ok"
+                tracked.error = tracked.error or op.error or ""
+                if op.type == "fail":
+                    self._recording.stop(tracked.fault.id, self._now_s())
+
+    def _on_start(self, tracked: _Tracked, op: RecordOp) -> None:
+        assert op.resolved is not None
+        if not tracked.begun:
+            fault = replace(tracked.fault, after=self._condition()) if tracked.requested else tracked.fault
+            by_role = tracked.requested and len(tracked.parts) == 1
+            self._recording.start(fault, self._now_s(), op.resolved.targets if by_role else ())
+        tracked.begun.add(op.resolved.fault.id)
+        tracked.hosts = op.resolved.targets or op.resolved.hosts
+
+    def _on_stop(self, tracked: _Tracked, op: RecordOp) -> None:
+        fault = tracked.fault
+        if len(tracked.parts) > 1:
+            is_whole = len(tracked.begun) == len(tracked.parts)
+            self._recording.stop(fault.id, self._now_s(), least_s=(fault.for_s or 0.0) if is_whole else 0.0)
+        elif tracked.requested:
+            self._recording.stop(fault.id, self._now_s(), self._condition())
+        else:
+            self._recording.stop(fault.id, self._now_s(), CONVERGED if "held" in op.value else "")
+
+    def _condition(self) -> str:
+        """The condition of the test's next step."""
+        has_waited, self._has_waited = self._has_waited, False
+        return CONVERGED if has_waited else ""
+
+    def _now_s(self) -> float:
+        return (self._recorder.now() - self._zero_ns) / 1e9
+
+    def _save(self) -> None:
+        with self._saving:
+            try:
+                files.write_atomically(self._path, self.recorded().to_json().encode())
+            except OSError as error:
+                self._progress.log(f"{self._path} is not saved: {error.strerror}")

@@ -1,0 +1,518 @@
+"""The schedule of a run on hosts: the one that its plan names, or one drawn from its seed.
+
+Before the run it is refused, or made smaller, where hosts cannot do a fault, where a fault makes no sense for the
+system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from onethrone.checker import catalog
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import RunOp
+from onethrone.checker.summary import Untestable
+from onethrone.harness import Message, Option, Text, UsageError, joined
+from onethrone.harness.hosts import clock_permission
+from onethrone.harness.plan import custom, generator, latency, speedup, written_schedule
+from onethrone.harness.plan.checks import (
+    MIN_PARTICIPANTS,
+    has_changing_members,
+    in_every_role,
+    why_fixed_members,
+    why_no_membership,
+)
+from onethrone.harness.plan.hosts import spares_of
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, hosts_of_services, system_of
+from onethrone.harness.results.run_op import client_promises, run_value
+from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.servers import releases
+from onethrone.harness.systems import mixed, services
+from onethrone.harness.systems.interface import (
+    Ensemble,
+    System,
+    Versioned,
+)
+from onethrone.nemesis import member_rounds, possible_changes, target_lists
+from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts, default_kinds
+from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
+from onethrone.nemesis.kinds.members import SAME, MemberKind
+from onethrone.nemesis.limits import NO_LIMITS, Limits, within
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.targets import REMOVED, ClusterView
+
+OVERHEAD_S = 12.0
+"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
+
+Capabilities = Mapping[str, Mapping[str, str]]
+"""By host and capability: "", or why it is not there."""
+
+
+class UnsupportedFaults(UsageError):
+    """The hosts or the system cannot do some faults of a schedule.  `reasons` says why, by kind."""
+
+    def __init__(self, message: Text, *, remedy: Text, reasons: Mapping[str, str]) -> None:
+        super().__init__(message, remedy=remedy)
+        self.reasons = dict(reasons)
+
+
+class FilteredSchedule(NamedTuple):
+    """A schedule, and what had to be left out of it, as text."""
+
+    schedule: Schedule
+    left_out: str = ""
+
+
+def limits_of(plan: Plan) -> Limits:
+    """What the faults of a run may hit."""
+    return Limits(plan.nemesis.max_down, plan.nemesis.never)
+
+
+def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
+    """The plan's schedule, if it names one, less the kinds of fault that it leaves out, and a list of these.
+
+    Raises UsageError, also where it cannot keep to the plan's limits.
+    """
+    if not plan.nemesis.schedule:
+        return None, ""
+    schedule = _read_schedule(plan)
+    if plan.nemesis.repeat == "times":
+        schedule = generator.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
+    kinds = plan.nemesis.kinds or tuple(KINDS)
+    faults = tuple(fault for fault in schedule.faults if fault.kind in kinds)
+    if schedule.faults and not faults:
+        raise UsageError(
+            f"none of its faults is of the kind {' or '.join(kinds)}",
+            where=written_schedule.name_of(plan.nemesis.schedule),
+            remedy=f"It has: {', '.join(_kinds_of(schedule))}.",
+        )
+    whole, schedule = schedule, schedule.only(faults)
+    left_out = _left_out(whole, schedule)
+    if len(copy_times(schedule.faults)) > COPIES_MAX:
+        remedy = "Let some of these faults share a copy."
+        raise UsageError(
+            f"more than {COPIES_MAX} different copy_at_s",
+            where=written_schedule.name_of(plan.nemesis.schedule),
+            remedy=remedy,
+        )
+    if together := conflicts(_kinds_of(schedule)):
+        raise UsageError(
+            "\n".join(together),
+            where=written_schedule.name_of(plan.nemesis.schedule),
+            remedy=Message("Leave one out with ", Option("kinds"), "."),
+        )
+    if refused := over_limits(plan, schedule):
+        raise UsageError(
+            "\n".join(
+                f"{written_schedule.name_of(plan.nemesis.schedule)}: {fault}: {why}" for fault, why in refused.items()
+            ),
+            remedy=Message(
+                "Leave these faults out, or change the limits (", Option("max_down"), ", ", Option("never"), ")."
+            ),
+        )
+    return schedule, left_out
+
+
+def with_spares(plan: Plan) -> Plan:
+    """The plan with as many spare hosts as its schedule needs.  Raises UsageError if it names too few hosts.
+
+    Of hosts that exist, each spare is one member fewer.  So their number grows one by one until it is enough.  A drawn
+    schedule makes do with those that there are.
+    """
+    is_drawn = not plan.nemesis.schedule
+    if is_drawn and plan.hosts.names and plan.hosts.spares is not None:
+        return plan
+    while (needed := _spares_needed(plan)) > (spares := plan.hosts.spares or 0):
+        if plan.hosts.names and len(host_names(plan)) <= MIN_PARTICIPANTS:
+            if is_drawn:
+                break
+            raise UsageError(
+                f"the schedule needs {plural(needed, 'spare host')} besides {MIN_PARTICIPANTS} members, and there are "
+                f"{plural(len(plan.hosts.names), 'host')} in all",
+                remedy=Message("Name more with ", Option("hosts"), "; the last ones are the spares."),
+            )
+        plan = plan.with_key("hosts.spares", spares + 1 if plan.hosts.names else needed)
+    return plan
+
+
+def _spares_needed(plan: Plan) -> int:
+    """0 if the run will refuse its schedule anyway."""
+    try:
+        needed = member_rounds.spares_for(plan.nemesis.kinds)
+        if plan.nemesis.schedule:
+            schedule = _read_schedule(plan)
+            schedule = schedule.only(fault for fault in schedule.faults if fault.kind in (plan.nemesis.kinds or KINDS))
+            schedule = replace(schedule, servers=len(host_names(plan)))
+            needed = max(schedule.spares, _named_spares(schedule, plan.hosts.names))
+        return needed if needed and has_changing_members(plan, system_of(plan)) else 0
+    except UsageError:
+        return 0
+
+
+def _named_spares(schedule: Schedule, hosts: Sequence[str]) -> int:
+    """How many of these hosts, counted from the last, include all that join by name before any server has left."""
+    kinds = [(KINDS[fault.kind], fault.targets) for fault in schedule.faults]
+    changes = [(kind, targets) for kind, targets in kinds if isinstance(kind, MemberKind)]
+    named = {target_lists.host_of(targets) for _, targets in takewhile(lambda one: not one[0].removes, changes)}
+    return next((len(hosts) - index for index, host in enumerate(hosts) if host in named), 0)
+
+
+def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
+    """The value of `Ensemble.changes_members`.  `schedule` is the plan's, unless it is drawn or the cluster is live."""
+    kinds = plan.nemesis.kinds if schedule is None else [fault.kind for fault in schedule.faults]
+    return plan.hosts.spares is not None or any(KINDS[kind].changes_members for kind in kinds)
+
+
+def _read_schedule(plan: Plan) -> Schedule:
+    return written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan))
+
+
+def _known_hosts(plan: Plan) -> tuple[str, ...]:
+    try:
+        return host_names(plan)
+    except UsageError:  # the plan of a simulated run, or one that is only being shown
+        return ()
+
+
+def weaknesses(plan: Plan) -> Iterator[str]:
+    """Warnings about the parts of the plan's schedule that cannot prove anything.  A wrong schedule has none."""
+    try:
+        schedule, _ = load_schedule(plan)
+    except UsageError:  # the run reports it
+        return
+    if schedule is None:
+        return
+    system = system_of(plan)
+    if not schedule.faults:
+        yield "the schedule has no faults, so the run cannot be valid"
+    elif not schedule.unknown_hosts(all_hosts(plan)):
+        yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
+
+
+def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
+    """The hosts' capabilities, without those that no fault can use on this system.
+
+    Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
+    own.
+    """
+    system_name, candidates = system.profile().name, system.profile().candidates
+    uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
+    by_address = f"{system_name} knows its servers by their addresses, not by names"
+    capabilities = {}
+    for name, of_host in of_hosts.items():
+        server = system.server(name)
+        unsupported = server.unsupported_faults
+        needed = {backend for kind in KINDS if kind not in unsupported for backend in KINDS[kind].backends}
+        reasons = {
+            backend: why for kind, why in unsupported.items() if kind in KINDS for backend in KINDS[kind].backends
+        }
+        refused = {backend.name: why for backend, why in reasons.items() if backend not in needed}
+        own = {DATA_DIR.name: "", DATA_COPY.name: ""}
+        if not server.data_dir:
+            why = f"{system_name} does not say where its data is (`data_dir` in a system file or a plug-in)"
+            why = "a candidate has no data directory" if name in candidates else why
+            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        elif why := services.why_no_data_faults(server):
+            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
+        own[RELEASES.name] = mixed.why_no_upgrade(system, name)
+        own[MEMBERS.name] = why_no_membership(system, name)
+        own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
+        capabilities[name] = {**of_host, **own, **refused}
+    return capabilities
+
+
+def usual_kinds(system: System, has_spares: bool = False) -> list[str]:
+    """The kinds that a schedule for this system is drawn from if none are asked for."""
+    return default_kinds(generator.usual_draw(system.profile(), has_spares))
+
+
+def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:
+    """The kinds of fault that no schedule is drawn with, each with the reason.  `capabilities` are the usable ones."""
+    by_host = {
+        host: {name: why for name, kind in KINDS.items() if (why := kind.why_not(of_host))}
+        | dict(system.server(host).unsupported_faults)
+        for host, of_host in capabilities.items()
+    }
+    of_links = {
+        kind: why for own in by_host.values() for kind, why in own.items() if kind in KINDS and KINDS[kind].shaped
+    }
+    return of_links | in_every_role(system, by_host)  # a link has ends on hosts of both roles
+
+
+def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict[str, str]]:
+    """The usable capabilities of hosts that lack nothing."""
+    return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
+
+
+def impossible_usual_kinds(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
+    """The usual kinds that the plan's schedule cannot have.  A kind that a plan asks for is refused instead."""
+    impossible = {} if plan.nemesis.schedule or plan.nemesis.kinds else impossible_kinds(system, capabilities)
+    return {kind: impossible[kind] for kind in usual_kinds(system) if kind in impossible}
+
+
+def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
+    """What a run of this plan cannot test, even on hosts that lack nothing."""
+    run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
+    run.impossible_faults = impossible_usual_kinds(plan, system, perfect_capabilities(ensemble.nodes, system))
+    return Untestable.of(run)
+
+
+def choose(
+    plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, fixed_schedule: Schedule | None
+) -> FilteredSchedule:
+    """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
+    profile = system.profile()
+    if fixed_schedule is None:
+        _refuse_impossible_kinds(plan, capabilities, profile.candidates)
+        able = {name: {needs for needs, why in own.items() if not why} for name, own in capabilities.items()}
+        schedule, left_out = _draw(plan, system, able, ensemble)
+    else:
+        check_roles(plan, system, fixed_schedule)
+        schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
+    view = ClusterView(tuple(capabilities), candidates=tuple(profile.candidates))
+    inapplicable = {
+        kind: why
+        for name in capabilities
+        for kind, why in system.server(name).unsupported_faults.items()
+        if name in schedule.hosts_exposed(kind, view)
+    }
+    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(
+        capabilities, view.candidates
+    )
+    if refusals:
+        remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
+        leave_out = Message("Leave these kinds out: ", Option("kinds", ",".join(remaining)))
+        permission = clock_permission.remedy(capabilities.values(), _kinds_of(schedule))
+        remedy = joined("\n  ", [leave_out if remaining else "These hosts can do none of it.", permission])
+        lacking = {
+            kind: why
+            for kind in _kinds_of(schedule)
+            for host in sorted(schedule.hosts_exposed(kind, view))
+            if (why := KINDS[kind].why_not(capabilities[host]))
+        }
+        message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
+        raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
+    if together := conflicts(_kinds_of(schedule)):
+        raise UsageError("\n".join(together), remedy=Message("Leave one out with ", Option("kinds"), "."))
+    for version in releases.versions_in(schedule.faults):
+        releases.system_at(plan, ensemble, version)
+    return FilteredSchedule(schedule, left_out)
+
+
+def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
+    """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host.
+
+    Likewise for a change of members that the system cannot make.
+    """
+    where = written_schedule.name_of(plan.nemesis.schedule)
+    if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
+        raise UnsupportedFaults(
+            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            remedy="Change these faults, or leave them out.",
+            reasons={fault.kind: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
+        )
+    candidates, names = len(system.profile().candidates), all_hosts(plan)
+    if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
+        others = " or ".join(system.profile().election.usual_targets)
+        spared = ", ".join(service.startup.name for service in system.profile().services)
+        raise UsageError(
+            "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
+            remedy=f"Leave these faults out, or aim them at another target, such as {others}."
+            + (f" No fault can hit a service: {spared}." if spared else ""),
+        )
+    if reasons := impossible_faults(plan, schedule):
+        raise UsageError(
+            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            remedy="Change the order or the targets of these faults (docs/membership.md).",
+        )
+
+
+def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
+    """By id, why a fault is impossible on the plan's hosts because of who is a member by then."""
+    return possible_changes.impossible(schedule.faults, len(host_names(plan)), all_hosts(plan))
+
+
+def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
+    """Why the system cannot make this change of members; empty if it can, or if the fault is none."""
+    if not KINDS[fault.kind].changes_members:
+        return ""
+    if why := why_fixed_members(plan, system):
+        return why
+    name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
+    assert rules is not None
+    if (join := fault.params.get("join")) and join not in rules.joins_as:
+        return f"no server joins {name} as a {join}; leave out `join`"
+    reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
+    if reuses_host and not rules.same_host:
+        return f"{name} cannot use a removed server's host again; use a spare"
+    return ""
+
+
+def check_latency(plan: Plan, capabilities: Capabilities) -> None:
+    """Raises UsageError if the plan has a latency, and a host cannot delay packets."""
+    reasons = {host: KINDS[latency.KIND].why_not(own) for host, own in capabilities.items() if plan.nemesis.latency_s}
+    if lines := [f"{host} cannot keep a latency: {why}" for host, why in reasons.items() if why]:
+        raise UsageError("\n".join(lines), remedy=Message("Leave out ", Option("latency_s"), ", or use other hosts."))
+
+
+def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
+    """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason.
+
+    With a lease, it is enough that all candidates can do a fault of servers, or all servers of the store.
+    """
+    roles = [
+        {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
+    ]
+    why = [
+        f"{name} cannot do {kind}: {reason}"
+        for kind in dict.fromkeys(plan.nemesis.kinds)
+        if KINDS[kind].shaped or not any(role and _possible(kind, role) for role in roles)
+        for name, of_host in capabilities.items()
+        if (reason := KINDS[kind].why_not(of_host))
+    ]
+    if why:
+        raise UsageError("\n".join(why), remedy=Message("Leave these kinds out of ", Option("kinds"), "."))
+
+
+def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
+    """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
+    return _draw(plan, system, dict.fromkeys(host_names(plan), capabilities), ensemble or ensemble_of(plan))
+
+
+def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
+    """`capabilities` are by host.  A back end that moves the server's data is only for kinds that are asked for."""
+    if not plan.nemesis.kinds:
+        moving = {backend.name for backend in BACKENDS.values() if backend.prepare}
+        capabilities = {host: own - moving for host, own in capabilities.items()}
+    try:
+        drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
+    except TooShort as error:
+        raise UsageError(str(error), where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")) from None
+    except ScheduleError as error:
+        raise UsageError(str(error)) from None
+    drawn = _for_system(drawn, system, next(iter(capabilities)))
+    schedule, _ = _within_limits(plan, drawn)
+    if drawn.faults and not schedule.faults:
+        raise UsageError(
+            Message("no fault of the schedule keeps to the limits ", Option("max_down"), " and ", Option("never")),
+            remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
+        )
+    return FilteredSchedule(schedule, _left_out(drawn, schedule))
+
+
+def _left_out(whole: Schedule, part: Schedule) -> str:
+    kept = {fault.id for fault in part.faults}
+    return ", ".join(f"{fault.id} {fault.kind}" for fault in whole.faults if fault.id not in kept)
+
+
+def _for_system(drawn: Schedule, system: System, host: str) -> Schedule:
+    """The schedule, with the parameters that only the system can give: its ports, and its next release."""
+    rng, faults, version = random.Random(f"ports {drawn.seed}"), [], ""
+    for fault in drawn.faults:
+        params = dict(fault.params)
+        if "port" in params:
+            params["port"] = rng.choice(_peer_ports(system, fault.kind))
+        if RELEASES in KINDS[fault.kind].backends:
+            params["version"] = version = version or _next_release(system, host, fault.kind)
+        faults.append(replace(fault, params=params))
+    return replace(drawn, faults=tuple(faults))
+
+
+def _peer_ports(system: System, kind: str) -> list[int]:
+    if ports := [port.number for port in system.profile().ports if port.peers]:
+        return ports
+    raise UsageError(
+        f"{kind}: the servers' ports are not known",
+        remedy=Message("Give a ", Option("schedule"), " that names the port."),
+    )
+
+
+def _next_release(system: System, host: str, kind: str) -> str:
+    if why := mixed.why_no_upgrade(system, host):
+        raise UsageError(f"{kind}: {why}", remedy=Message("Leave this kind out of ", Option("kinds"), "."))
+    profile = system.profile()
+    version = profile.settings.get("version", "")
+    versions = list(system.releases() if version and isinstance(system, Versioned) else ())
+    if version in versions[:-1]:
+        return versions[versions.index(version) + 1]
+    raise UsageError(
+        f"{kind}: no release after {profile.title or profile.name} is known",
+        remedy=Message(
+            "Start with an earlier one (",
+            Option("system"),
+            " NAME@VERSION), or give a ",
+            Option("schedule"),
+            " that names the version.",
+        ),
+    )
+
+
+def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
+    """By fault id, why a fault of the schedule cannot keep to the plan's limits."""
+    return _within_limits(plan, schedule)[1]
+
+
+def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, str]]:
+    limits = limits_of(plan)
+    if limits == NO_LIMITS:
+        return schedule, {}
+    candidates = tuple(system_of(plan).profile().candidates)
+    return within(schedule, limits, host_names(plan), candidates, spares_of(plan.hosts))
+
+
+def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
+    """The value of the run's op `run`.  `upgrades` are the system's other releases in this run."""
+    bounds = {"convergence_s": plan.bounds.convergence_s, "stepping_down_s": plan.bounds.stepping_down_s}
+    profiles = [release.profile() for release in (system, *upgrades)]
+    profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
+    own_bounds = {name: bound_s for name, bound_s in bounds.items() if bound_s}
+    value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
+    if upgrades:
+        value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
+    value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
+    if plan.promises:
+        value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
+    if plan.workload.custom_client:
+        value["workload"] = plan.workload.custom_client
+    if plan.workload.is_default and profile.clients is not None:
+        value["client_timeout_s"] = speedup.client_timeout_s(plan)
+    if not plan.workload.is_default:
+        of_clients = client_promises()
+        value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
+        value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
+        value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
+    value = speedup.with_allowance(value, plan)
+    stated = bounds | {"client_timeout_s": plan.workload.deadline_s}
+    value = latency.with_latency(value, plan.nemesis, [name for name, bound_s in stated.items() if bound_s])
+    if plan.time.speedup > 1:
+        own = plan.with_key(speedup.KEY, 1.0)
+        value = _with_own_bounds(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
+    return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
+
+
+def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
+    """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
+    names = ("convergence_s", "stepping_down_s")
+    fast_bounds = {name: fast["bounds"][name] for name in names}
+    bounds = fast["bounds"] | {name: max(fast["bounds"][name], own["bounds"][name]) for name in (*names, "boot_s")}
+    if lease := fast.get("lease"):
+        fast_bounds["takeover_s"] = lease["takeover_s"]
+        fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}
+    return fast | {"speedup": factor, "bounds": bounds, "fast_bounds": fast_bounds, "why": fast["why"] | own["why"]}
+
+
+def _kinds_of(schedule: Schedule) -> list[str]:
+    return list(dict.fromkeys(fault.kind for fault in schedule.faults))
+
+
+def _possible(kind: str, capabilities: Capabilities) -> bool:
+    return not any(map(KINDS[kind].why_not, capabilities.values()))

@@ -1,0 +1,149 @@
+"""What a run has put on its hosts: each host's server, in which release, its files, and how its injector starts it."""
+
+from __future__ import annotations
+
+import glob
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import asdict
+from typing import Any
+
+from onethrone.checker.schema import Members
+from onethrone.harness.hosts.privileges import SharedFolder
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.servers import releases
+from onethrone.harness.runs.servers.releases import Release
+from onethrone.harness.systems import container_on_host
+from onethrone.harness.systems.interface import ServerSpec, System
+from onethrone.harness.systems.services import WithServices, health_check
+from onethrone.nemesis.kinds.backends import SECCOMP, SNAPSHOTS, VDSO
+
+ELF_MAGIC = b"\x7fELF"
+"""The first bytes of a Linux executable."""
+
+
+class Installation:
+    """The servers and services of a run, by host.  `directory` is the run's folder on each host."""
+
+    def __init__(self, cluster: Cluster, system: System, directory: str, seed: int | None, step_down_s: float) -> None:
+        self._cluster = cluster
+        self._seed = seed
+        self._step_down_s = step_down_s
+        self.directory = directory
+        self.folders = {
+            host: SharedFolder(remote, cluster.privilege[host], directory) for host, remote in cluster.remotes.items()
+        }
+        system = WithServices(system, cluster.services)
+        self.specs = {host: system.server(host) for host in cluster.remotes}
+        self.servers = {host: self.specs[host] for host in cluster.servers}
+        """The `specs`, without those of services."""
+        self.unstarted: set[str] = set()
+        """Spares, the candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
+        self.releases = {"": Release(system, cluster.programs)}
+        """The first release, and those that are staged, by version."""
+        self.release_on = dict.fromkeys(cluster.remotes, self.releases[""])
+        self._installed: dict[str, list[str]] = {}
+        """By host, the files that are not its server's data, wherever they lie."""
+
+    def upload_files(self, host: str) -> None:
+        """Put the files of its current release on a host.  Raises HostError."""
+        release = self.release_on[host]
+        files = release.system.server(host).read_files()
+        self._installed[host] = [*files, *self.specs[host].logs, *self.specs[host].own_logs]
+        for path, content in files.items():
+            self._put(host, content, f"{self.directory}/{path}")
+        if host in release.programs:
+            release.programs[host].link_into(self.directory)
+
+    def _put(self, host: str, content: bytes, path: str) -> None:
+        self._cluster.remotes[host].put(content, path, 0o755 if content.startswith(ELF_MAGIC) else 0o644)
+
+    def stage(self, release: Release) -> None:
+        """Put a release's files on all hosts, ready for an upgrade.  Raises HostError."""
+        if release.version not in self.releases:
+            self._cluster.on_each_host(lambda host: self._stage_on(host, release))
+            self.releases = {**self.releases, release.version: release}
+
+    def _stage_on(self, host: str, release: Release) -> None:
+        for path, content in release.system.server(host).read_files().items():
+            self._put(host, content, releases.staged_path(self.directory, release, path))
+        if trees := release.programs[host].tree_names:
+            release.programs[host].store.link(trees, {})
+
+    def reinstall(self, host: str) -> None:
+        """Put a host's files there again, with those of the staged releases.  Raises HostError."""
+        self.upload_files(host)
+        for release in self.releases.values():
+            if release.version:
+                self._stage_on(host, release)
+
+    def replace_server(self, host: str, members: Members) -> ServerSpec:
+        """Install the server that is to join these members from this host.  Raises HostError."""
+        versions = Counter(self.release_on[other].version for other in members.voters if other != host)
+        version = self.release_on[host].version or max(versions, key=versions.__getitem__, default="")
+        release = self.release_on[host] = self.releases[version]
+        spec = self.specs[host] = self.servers[host] = release.system.server(host)
+        for staged in self.releases.values():
+            staged.forget(host)
+        self.reinstall(host)
+        return spec
+
+    def with_programs(self, host: str, argv: Iterable[str]) -> list[str]:
+        """The command, with the variables that lead it to the programs of the host's current release."""
+        return self.release_on[host].with_programs(host, argv)
+
+    def definition(self, host: str, release: Release) -> dict[str, Any]:
+        """The server of a release, as the injector starts it."""
+        spec = release.system.server(host)
+        command = spec.command
+        is_skewed = host in self._cluster.hosts_with(VDSO)
+        server: dict[str, Any] = {
+            "argv": spec.argv,
+            "cwd": command.cwd,
+            "env": release.environment(host) | ({} if spec.container else command.env),
+            "stdout": command.output,
+            "stderr": command.output,
+            "clock": command.clock if is_skewed else None,
+            "supervisor": command.takes_wrappers,
+            "step_down_s": self._step_down_s,
+        }
+        snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
+        if snapshots or host in self._cluster.hosts_with(SECCOMP):
+            server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
+        if command.restart_s is not None:
+            server["restart_s"] = command.restart_s
+        if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
+            server["stop_s"] = 0
+        if spec.startup.restart != "no":
+            server["restart"] = spec.startup.restart
+        if health := self.health(host, release):
+            server["health"] = health
+        if command.exits:
+            server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
+        if command.reader:
+            server["reader"] = list(command.reader)
+        if command.clck is not None:
+            server["clck"] = list(command.clck)
+        if spec.step_down:
+            server["step_down"] = release.with_programs(host, spec.step_down)
+        return server | self._places(host, spec)
+
+    def _places(self, host: str, spec: ServerSpec) -> dict[str, Any]:
+        """The part of a definition that says where the server's files are."""
+        places: dict[str, Any] = {}
+        if spec.state_files:
+            places["disk"] = [f"{glob.escape(self.directory)}/{path}" for path in spec.state_files.paths]
+            places["watch"] = spec.state_files.parse_changed is not None
+        if spec.data_dir:
+            places["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
+        if spec.container:
+            places["container"] = f"{self.directory}/{container_on_host.FOLDER}"
+        if spec.container and spec.data_dir:
+            places["data"]["layers"] = container_on_host.layers(self.directory, spec.container.name)
+        return places
+
+    def health(self, host: str, release: Release) -> dict[str, Any]:
+        """The host's health check, as the injector takes it; empty if it has none."""
+        spec, trees = release.system.server(host), release.programs[host].trees if host in release.programs else {}
+        check = health_check(spec, trees)
+        return asdict(check) if check and check.test else {}

@@ -1,0 +1,488 @@
+"""Intake: turns what hosts send (their servers' log lines, their injectors' events) into ops of the history.
+
+The model.  A host dates what it sends by its own clock.  The stamps on its injector's messages map that clock to the
+controller's, with an error bound (`harness.hosts.host_clock`).  Ops reach the history through the cluster monitor.
+
+The rules:
+
+1.  A line counts as received when everything in it is in the history.  Any other line becomes an op `unreadable`, with
+    the reason, and the next line is parsed as usual.
+2.  Nothing goes into the history that the checkers would reject: one such op would make the whole run unreadable.
+3.  Every loss is logged at once, and makes the run incomplete: a host, events of its injector, or a fault that the
+    injector ended by itself.
+"""
+
+from __future__ import annotations
+
+import base64
+import bisect
+import contextlib
+import logging
+import threading
+import time
+from collections import deque
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
+from onethrone.checker.parsing import MissingEpoch, parse_value
+from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
+from onethrone.harness import HostError, UsageError, describe_unexpected
+from onethrone.harness.hosts.host_clock import TimeUnknown
+from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
+from onethrone.harness.results.log_index import Batch
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
+from onethrone.harness.runs.servers.unmatched import UnmatchedLines, has_matched
+from onethrone.harness.systems.interface import (
+    ServerSpec,
+)
+from onethrone.harness.systems.reports import (
+    CandidateReport,
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    StoredState,
+    UnreadableLine,
+)
+
+LOG = logging.getLogger(__name__)
+
+EVENTS = "events"
+"""The name of the stream that carries a server's log."""
+HEARTBEATS = "heartbeats"
+"""The name of the stream that shows that a candidate still acts (`ServerSpec.heartbeat`)."""
+
+UNREADABLE_MAX = 1000
+"""Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
+LINE_CHARS_MAX = 500
+"""Maximum number of characters of an unreadable line that go into the history."""
+RECENT_REPORTS_MAX = 2000
+"""Number of a host's last reports among which a late one is sorted in."""
+MOVED_NS_MAX = 1_000_000_000
+"""Maximum distance by which a report is moved.  More is not jitter: one of the host's times is wrong."""
+BEFORE_STOP_NS = 1000
+"""How long before `stopped` a line is dated that was read after it."""
+
+_EVENT_ERRORS = {
+    "lost": "it is lost: {reason}",
+    "missed": "the controller lost {count} of its injector's events",
+    "healed": "its injector received nothing from the controller for too long, and undid every fault",
+    **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
+    "reader-failed": "the program that reads its server's output ended with code {code}; see the server's log",
+    "syncs-failed": "the supervisor of its server's syncs ended with code {code}, so the server was killed",
+    "filter-failed": "our seccomp filter may have made its server exit with EINTR: {error}. "
+    "Use --kinds to leave out disk-slow, disk-failing and power-cut",
+    "container-failed": "its container cannot be started: {error}",
+    "repair-failed": "its server's good data cannot be put back: {error}",
+    "tail-failed": "its {stream} cannot be read: {error}",
+}
+"""The events after which a run no longer follows its plan, with their messages."""
+
+
+class NoEpochs(UsageError):
+    """A system claims `unique-leader`, and its leader names no epoch.  No run of it can be judged."""
+
+    def __init__(self, system: str, host: str) -> None:
+        super().__init__(
+            f"{host} leads without an epoch, but {system} claims unique-leader, which needs one",
+            remedy="Report the leader's epoch. If the system has none, give its profile the claim "
+            'PromiseClaim("unique-leader", "reported").',
+        )
+
+
+class Intake:
+    """Receives the lines and events of all hosts of a run, each host's from its own thread."""
+
+    def __init__(
+        self,
+        servers: Mapping[str, ServerSpec],
+        run: RunOp,
+        directory: str,
+        injectors: Mapping[str, Injector],
+        monitor: ClusterMonitor,
+    ) -> None:
+        """`directory` is the run's folder on the hosts."""
+        self._servers = servers
+        self._run = run
+        self._directory = directory
+        self._injectors = injectors
+        self._monitor = monitor
+        self.parsers = {host: servers[host].parser() for host in servers}
+        self.sids = {host: run.ensemble[host].sid for host in servers}
+        self.sid_by_identity = {servers[host].identity: sid for host, sid in self.sids.items()}
+        self.skewed: set[str] = set()
+        """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
+        self.changed_data: set[str] = set()
+        """Hosts whose server's data a fault has changed.  Their state files may be unreadable."""
+        self.errors: list[str] = []
+        """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
+        self.impossible_faults: dict[str, str] = {}
+        """By kind, why a host has left it out for the program that it found running."""
+        self.disturbed: dict[str, str] = {}
+        """By host, how an instrument of ours has changed what its server does."""
+        self.refusal: UsageError | None = None
+        """The first sign that no run of this program can be judged, such as buffered output."""
+        self.shutdown_ns: int | None = None
+        """When the run began to stop its servers, by `time.monotonic_ns`."""
+        self._adding_group = threading.Lock()
+        self._unreadable = dict.fromkeys(servers, 0)
+        self._new_ops: dict[str, list[int | None]] = {host: [] for host in servers}
+        """The indexes of the ops that were recorded since the host's present line began."""
+        self._order = {host: ReportOrder() for host in servers}
+        self._unmatched = UnmatchedLines({host: servers[host].identity for host in servers}, self._record_unmatched)
+
+    def log_path(self, host: str) -> str:
+        """Where on its host a server writes the log that we parse."""
+        return f"{self._directory}/{self.parsers[host].path}"
+
+    def replace_server(self, host: str, server: ServerSpec) -> None:
+        """A new server is about to start on the host.  The old one's identity goes on meaning that host."""
+        self.parsers[host] = server.parser()
+        self.sid_by_identity[server.identity] = self.sids[host]
+        self.changed_data.discard(host)
+
+    def fail(self, host: str, problem: str) -> None:
+        """Log a problem that makes the run incomplete."""
+        self.errors.append(f"{host}: {problem}")
+        self._monitor.log(f"{host}: {problem}")
+
+    def drain(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
+        """Wait for the last lines.  Returns, by host, how many it `sent` (None if unknown) and how many `received`."""
+        until = time.monotonic() + deadline_s
+        counts: dict[str, dict[str, int | None]] = {}
+        for host in self._servers:
+            try:
+                sent = self._injectors[host].drain(max(1.0, until - time.monotonic()), self.shutdown_ns)[EVENTS]["sent"]
+            except (HostError, KeyError) as error:
+                LOG.warning("%s: its events could not be counted: %s", host, error)
+                sent = None
+            counts[host] = {"sent": sent, "received": self.received(host)}
+            self._unmatched.on_stop(host, time.monotonic_ns())
+        return counts
+
+    def received(self, host: str) -> int:
+        """The number of the host's lines that are in the history."""
+        # The injector counts a batch after its last line, so a host that is lost in mid-batch could go below 0.
+        return max(0, self._injectors[host].received.get(EVENTS, 0) - self._unreadable[host])
+
+    # ---- the servers' lines ------------------------------------------------------------------------------------------
+
+    def on_lines(self, host: str, lines: list[Line]) -> None:
+        """Record new lines of a server's log, and for the report when they appeared and which ops came from them."""
+        sources: list[tuple[int, int]] = []
+        for position, line in enumerate(lines):
+            self._new_ops[host].clear()
+            text, reason = (
+                (line, self._record_line(host, line)) if isinstance(line, str) else (line["line"], line["why"])
+            )
+            if reason:
+                self._unreadable[host] += 1
+                if self._unreadable[host] <= UNREADABLE_MAX:
+                    value = {"line": _truncate(text), "why": _truncate(reason)}
+                    self._monitor.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
+            sources += [(position, index) for index in self._new_ops[host] if index is not None]
+        with contextlib.suppress(TimeUnknown):
+            self._monitor.report_lines(self._batch(host, len(lines), sources))
+
+    def _batch(self, host: str, count: int, sources: list[tuple[int, int]]) -> Batch:
+        """The entry of the log index for the lines that are being delivered.  Raises TimeUnknown."""
+        injector, window = self._injectors[host], self._window(host)
+        since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in window)
+        wall_ns = None if injector.lines_offset else injector.wall_clock.at(window[1])
+        return Batch(host, self.parsers[host].path, injector.lines_offset, count, since, until, sources, wall_ns)
+
+    def _window(self, host: str) -> tuple[int, int]:
+        """Between which times of its host the lines that are being delivered appeared."""
+        injector = self._injectors[host]
+        return max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
+
+    def _record_line(self, host: str, line: str) -> str:
+        """Returns why a part of the line could not be recorded; "" if all of it was."""
+        try:
+            reports = list(self.parsers[host].parse(line))
+            ops = [
+                self._candidate_op(host, report) if isinstance(report, CandidateReport) else self._to_op(host, report)
+                for report in reports
+            ]
+            shift_ns = self._injectors[host].boot_clock.shift_ns
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
+            system = self._run.ensemble[host].system or self._run.system
+            return f"the parser of {system}'s log failed: {describe_unexpected(error)}"
+        if self._run.complete_reports is False and self._run.groups is None:
+            self._unmatched.feed(
+                host, "" if has_matched(self.parsers[host], line) else line, reports, time.monotonic_ns()
+            )
+        reasons = (op if isinstance(op, str) else self._record(host, *op[:2], op[2].later(shift_ns)) for op in ops)
+        return "; ".join(filter(None, reasons))
+
+    def _record_unmatched(self, host: str, line: str, named_ns: int) -> None:
+        self._monitor.report(host, "unmatched", {"line": _truncate(line)}, controller_ns=named_ns)
+
+    def _to_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str:
+        """The `f`, value and time of the op that a report becomes; or why it becomes none.
+
+        A new group is recorded at once, since the reports that follow name it.
+        """
+        if isinstance(report, UnreadableLine):
+            if report.remedy and self.refusal is None:
+                self.refusal = UsageError(report.why, where=host, remedy=report.remedy)
+                self._monitor.log(f"{host}: {report.why}")
+            return report.why
+        if isinstance(report, GroupCreated):
+            return self.record_group(report)
+        if isinstance(report, ProcessStarted | StoredState):
+            self._order[host].on_start()
+        if isinstance(report, StoredState):
+            return "stored", report.value(self.sid_by_identity), HostTime()
+        if isinstance(report, ReportedError):
+            value = {"signature": report.signature, "line": report.line}
+            return "a reported error without a time" if report.at is None else ("complaint", value, report.at)
+        if isinstance(report, StateReport):
+            return "state", report.value(self.sids[host], self.sid_by_identity), report.at
+        assert not isinstance(report, CandidateReport)
+        return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
+
+    def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:
+        """A line may be read after its process has stopped.  Its op still comes before the op `stopped`."""
+        value, late_ns = dict(report.fields), 0
+        if report.process_ns is not None and report.at.host_ns is not None:
+            shift_ns = self._injectors[host].boot_clock.shift_ns
+            late_ns = self._order[host].time_past_stop(report.process_ns + shift_ns, report.at.host_ns + shift_ns)
+        if "window_ns" in value:
+            value["window_ns"] = max(0, value["window_ns"] - late_ns)
+        return report.f, value, report.at.later(-late_ns)
+
+    def record_group(self, report: GroupCreated) -> str:
+        """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
+        members = [host for host in self.sids if self._servers[host].identity in report.members]
+        with self._adding_group:
+            if report.group not in (self._run.groups or {}):
+                value = {"group": report.group, "members": members}
+                if reason := self._validate(Op(0, 0, "controller", "info", "group", value)):  # adds it to the run
+                    return reason
+                self._monitor.add_group(report.group, members)
+            if report.label:
+                self._monitor.label_group(report.group, report.label[:LABEL_MAX])
+            return ""
+
+    # ---- the injectors' events ---------------------------------------------------------------------------------------
+
+    def on_event(self, host: str, event: dict[str, Any]) -> None:
+        """Record what an injector noticed: its server exited, a flap toggled, it healed its host, or it is lost."""
+        name = event["event"]
+        if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
+            self.fail(host, _EVENT_ERRORS[name].format(**event))
+        if name in ("unsupported", "wait-escaped"):
+            self._note_instrument(host, event)
+            return
+        if (
+            host not in self._servers or name == "health"
+        ):  # `harness.runs.servers.startup` follows services and health checks
+            return
+        if name == STALLED:
+            self._record_stall(host, event["since"], event["until"], event["lost_ns"])
+        elif name == "lost":
+            self._monitor.mark_lost(host)
+        elif name == "stored":
+            self._record_stored_state(host, event)
+        elif name == "disk-failed":
+            self._monitor.log(f"{host}: what its server left on the disk is not judged: {event['error']}")
+        elif name != "missed":
+            self._record_event(host, name, event)
+
+    def _note_instrument(self, host: str, event: dict[str, Any]) -> None:
+        if event["event"] == "unsupported":
+            self.impossible_faults.setdefault(event["kind"], f"on {host}, {event['why']}")
+            return
+        self.disturbed[host] = (
+            f"on {host}, {event['program']} waits in a way that does not follow our skewed clock; "
+            "leave out the kind `clock`"
+        )
+        self._monitor.log(self.disturbed[host])
+
+    def end_fields(self) -> dict[str, Any]:
+        """What the op `end` says about our instruments."""
+        fields = {"impossible_faults": dict(self.impossible_faults), "disturbed": dict(self.disturbed)}
+        return {name: field for name, field in fields.items() if field}
+
+    def _record_event(self, host: str, name: str, event: dict[str, Any]) -> None:
+        host_ns = event["host_time"]
+        if name == "stopped":
+            self._order[host].on_stop(host_ns)
+            self._unmatched.on_stop(host, time.monotonic_ns())
+        elif name == "repaired":
+            why = "exited" if event["why"] == "exited" else "did not rejoin"
+            self._monitor.log(f"{host} {why} with the data that {event['fault']} left; it gets its good data back")
+        elif name in ("starved", "recovered"):
+            # Starvation shows only later, so it is dated back; but not to before our first contact with the host.
+            host_ns = max(host_ns, self._injectors[host].clock.first or 0)
+        value = {key: field for key, field in event.items() if key not in ("event", "seq", "host_time", "sent", "wall")}
+        if reason := self._record(host, name, value, HostTime(host_ns), in_order=name != "starved"):
+            self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
+        elif name == "stopped" and not value.get("asked") and host not in self._run.candidates:
+            stopped = msgspec.convert(value, Stopped)
+            words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
+            design = "; it is started again, as its system declares" if stopped.permitted_by else words
+            design += "; its policy restarts it" if stopped.restarts else ""
+            context = " on its removal" if self._monitor.members.may_be_removed(host) else ", and we did not stop it"
+            self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
+
+    def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
+        """The whole host did not run in this time, whatever its own injector thinks."""
+        self._monitor.log(f"{host} stood still for {lost_ns / 1e9:.1f} s")
+        self._monitor.report(host, "starved", {"late_ns": lost_ns, "stood_still": True}, controller_ns=since)
+        recovered = {"longest_ns": lost_ns, "lasted_ns": until - since, "stood_still": True}
+        self._monitor.report(host, "recovered", recovered, controller_ns=until)
+
+    def _record_stored_state(self, host: str, event: dict[str, Any]) -> None:
+        """The event has a server's files, as they were at `host_time` or later, and before any restart."""
+        state_files, running = self._servers[host].state_files, event.get("running", False)
+        assert state_files is not None
+        parse = (running and state_files.parse_changed) or state_files.parse
+        try:
+            files = {
+                path.removeprefix(f"{self._directory}/"): base64.b64decode(content)
+                for path, content in event["files"].items()
+            }
+            states = list(parse(files))
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser
+            if host not in self.changed_data:
+                self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")
+            return
+        for state in states:
+            if state.group is not None and state.group not in (self._run.groups or {}):
+                continue  # the server has not reported this group yet, so there is nothing to compare with
+            value, at = state.value(self.sid_by_identity), HostTime(event["host_time"])
+            # While the server runs, lines that it wrote earlier may still arrive.
+            reason = self._record(host, "stored", value, at, in_order=not running)
+            if reason and host not in self.changed_data:
+                self.fail(host, f"what its server left on the disk is not in the history: {reason}")
+
+    # ---- times -------------------------------------------------------------------------------------------------------
+
+    def _record(self, host: str, f: str, value: Any, at: HostTime, *, in_order: bool = True) -> str:
+        """Record an op of the host, dated by the clock that the server read.  Returns why it cannot be recorded.
+
+        `in_order`: it arrived in the order of its host's clock, which therefore fixes its position among the others.
+        """
+        try:
+            host_ns, error_ns = self._host_time(host, at)
+            controller_ns, error_ns = self._injectors[host].clock.to_controller_time(host_ns, error_ns)
+        except TimeUnknown as error:
+            return str(error)
+        host_time = host_ns if in_order else None
+        if at.host_ns is not None and f != "starved":
+            controller_ns, error_ns = self._order[host].after_disk_reads(controller_ns, error_ns, in_order)
+        controller_ns, error_ns = self._order[host].insert(host_time, controller_ns, error_ns)
+        reason = self._validate(Op(0, 0, host, "info", f, value, host_time, error_ns))
+        if not reason:
+            index = self._monitor.report(
+                host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
+            )
+            self._new_ops[host].append(index)
+        return reason
+
+    def _host_time(self, host: str, at: HostTime) -> tuple[int, int]:
+        """The time on the host's monotonic clock, and its error bound.  Raises TimeUnknown."""
+        if at.host_ns is not None:
+            return at.host_ns, at.error_ns
+        injector = self._injectors[host]
+        if host in self.skewed or at.wall_ns is None:
+            since, until = self._window(host)
+            wall_ns, error_ns = (since + until) // 2, (until - since + 1) // 2 + at.error_ns
+        else:
+            wall_ns, error_ns = injector.wall_clock.to_host_time(at.wall_ns, at.error_ns)
+        host_ns = self._order[host].line_time(wall_ns)
+        return host_ns, error_ns + abs(host_ns - wall_ns)
+
+    def _validate(self, op: Op) -> str:
+        """Why the checkers would reject a history with this op; empty where they would not."""
+        if nests_too_deep(op.value):
+            return f"it nests more than {LEVELS_MAX} levels"
+        try:
+            parse_value(decode(encode(op)), self._run)
+        except (InvalidValue, OverflowError, TypeError, UnicodeEncodeError, *JSON_ERRORS) as problem:
+            if isinstance(problem, MissingEpoch) and self.refusal is None:
+                self.refusal = NoEpochs(self._run.system or "the system", str(op.process))
+            return str(problem)
+        return ""
+
+
+def _truncate(text: str) -> str:
+    return text[:LINE_CHARS_MAX].encode("utf-8", "backslashreplace").decode()
+
+
+class ReportOrder:
+    """Keeps one host's reports in order where their times would not: a wall clock may be set back.
+
+    A server writes one line after the other, none after its injector saw it stop, and those of its next process later.
+    """
+
+    def __init__(self) -> None:
+        self._last_line_ns = -TIME_MAX
+        self._stopped_ns: int | None = None
+        self._stops: deque[int] = deque(maxlen=RECENT_REPORTS_MAX)
+        self._disk_read_ns = 0
+        self._recent: list[tuple[int, int]] = []
+        """The host's time and ours of the last reports, sorted by both."""
+
+    def insert(self, host_ns: int | None, controller_ns: int, error_ns: int) -> tuple[int, int]:
+        """Our time of a report, moved so that it keeps the order of the host's clock; its error grows by as much.
+
+        Our estimate of that clock changes from report to report.  A server's last lines may come after its `stopped`,
+        and then the history sorts them by our time alone.  Neighbors keep half of their distance, as room for others.
+        """
+        if host_ns is None:
+            return controller_ns, error_ns
+        index, moved_ns = bisect.bisect(self._recent, (host_ns, TIME_MAX)), controller_ns
+        if index > 0:
+            before, at = self._recent[index - 1]
+            moved_ns = max(moved_ns, at + host_ns // 2 - before // 2)
+        if index < len(self._recent):
+            after, at = self._recent[index]
+            moved_ns = min(moved_ns, at + host_ns // 2 - after // 2)
+        if abs(moved_ns - controller_ns) > MOVED_NS_MAX:
+            return controller_ns, error_ns
+        self._recent.insert(index, (host_ns, moved_ns))
+        del self._recent[:-RECENT_REPORTS_MAX]
+        return moved_ns, error_ns + abs(moved_ns - controller_ns)
+
+    def after_disk_reads(self, controller_ns: int, error_ns: int, in_order: bool) -> tuple[int, int]:
+        """Our time, and its error, of what the host's injector saw itself.
+
+        Not `in_order` is a file that it read while the server ran: lines from before may still come, so the history
+        orders it by this time alone.  Whatever the injector saw later comes after it.
+        """
+        late_ns = max(0, self._disk_read_ns - controller_ns)
+        if not in_order:
+            self._disk_read_ns = controller_ns + late_ns
+        return controller_ns + late_ns, error_ns + late_ns
+
+    def line_time(self, host_ns: int) -> int:
+        """The time of the next line, as near to `host_ns` as the order allows."""
+        self._last_line_ns = max(self._last_line_ns, host_ns)
+        if self._stopped_ns is not None:
+            self._last_line_ns = min(self._last_line_ns, self._stopped_ns)
+        return self._last_line_ns
+
+    def on_stop(self, host_ns: int) -> None:
+        """The process was gone then; what it wrote may still come."""
+        self._stopped_ns = host_ns
+        self._stops.append(host_ns)
+
+    def time_past_stop(self, started_ns: int, host_ns: int) -> int:
+        """How far a time must move back to precede the stop of the process that began at `started_ns`."""
+        index = bisect.bisect(self._stops, started_ns)
+        return max(0, host_ns - (self._stops[index] - BEFORE_STOP_NS)) if index < len(self._stops) else 0
+
+    def on_start(self) -> None:
+        """The next line is the first one of another process."""
+        if self._stopped_ns is not None:
+            self._last_line_ns = max(self._last_line_ns, self._stopped_ns)
+        self._stopped_ns = None

@@ -1,0 +1,46 @@
+"""The DNS names of a run's hosts.
+
+The model.  If every host has a resolver of ours, as those of a lab do, each gets a name (`Node.name`).  A server may
+add more (`ServerSpec.hostname`, `ServerSpec.aliases`), and several may share one.  All of them resolve on all hosts
+before any server starts.  On other hosts, nodes have no name, and systems use addresses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from onethrone.harness import UsageError
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.systems.interface import Node, ServerSpec
+from onethrone.nemesis.injector.network.names import NAME
+from onethrone.nemesis.injector.network.resolver import name_of
+from onethrone.nemesis.kinds.interface import Request
+
+
+def has_resolvers(cluster: Cluster) -> bool:
+    """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
+    return cluster.resolves and all(
+        NAME.fullmatch(host) and ":" not in own[0] for host, own in cluster.addresses.items()
+    )
+
+
+def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
+    """Where the servers of a run are."""
+    named = has_resolvers(cluster)
+    return {
+        host: Node(host, sid, cluster.addresses[host][0], directory, name_of(host) if named else "")
+        for sid, host in enumerate(cluster.servers, 1)
+    }
+
+
+def records(cluster: Cluster, servers: Mapping[str, ServerSpec]) -> Request:
+    """The request that gives a host's resolver all names and addresses.  Raises UsageError."""
+    names: dict[str, list[str]] = {}
+    for host, server in servers.items():
+        own = filter(None, (server.hostname, *server.aliases, server.container.hostname if server.container else ""))
+        for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
+            if not NAME.fullmatch(name):
+                remedy = "Use letters, digits, - and _, with at most 63 of them between two dots."
+                raise UsageError(f"{name!r} cannot be a DNS name", where=host, remedy=remedy)
+            names.setdefault(name, []).append(host)
+    return {"do": "names", "names": names, "addresses": {host: cluster.addresses[host][0] for host in servers}}

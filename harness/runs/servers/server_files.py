@@ -1,0 +1,149 @@
+"""Reads what a run's servers have written on their hosts: the ends of their logs, and at last the logs and the data."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from onethrone.harness import HarnessError, describe_unexpected, masking
+from onethrone.harness.hosts import data_folder
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.ssh.remote import UNREACHABLE
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.servers.installation import Installation
+from onethrone.harness.runs.servers.intake import Intake
+from onethrone.harness.systems import container_on_host
+from onethrone.harness.systems.interface import Inspection
+from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
+from onethrone.harness.systems.reports import ReportedError
+
+SAMPLED_BYTES = 64 << 10
+"""How much of a log's end is searched for a sample line."""
+
+EXEC_ERRORS = ("not found", "No such file or directory", "Permission denied", "Exec format error")
+"""How the messages of shells and of the loader end."""
+
+
+class ServerFiles:
+    """The logs and the data of a run's servers and services."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        installation: Installation,
+        injectors: Injectors,
+        intake: Intake,
+        monitor: ClusterMonitor,
+    ) -> None:
+        self._cluster = cluster
+        self._installation = installation
+        self._injectors = injectors
+        self._intake = intake
+        self._monitor = monitor
+        self.backlog: Callable[[str], Sequence[str]] = lambda host: ()
+        """What a host's server had logged before the run, if we have attached to it."""
+
+    def sample_log_line(self, host: str) -> str:
+        """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        return sample_line(self.output(host))
+
+    def output(self, host: str) -> list[str]:
+        """The last lines that the host's program printed itself.  Raises HostError."""
+        return list(filter(str.strip, map(self._installation.specs[host].unwrap, self._last_lines(host))))
+
+    def log_problems(self) -> dict[str, str]:
+        """By host, why its server's log is incomplete (`ServerSpec.check_log`).  A lost host has no entry."""
+        problems: dict[str, str] = {}
+
+        def check(host: str) -> None:
+            if (command := self._installation.specs[host].check_log) and host not in self._installation.unstarted:
+                problems[host] = printable(self._installation.folders[host].run(shlex.join(command)))
+
+        self._cluster.on_each_host(check, raises=False)
+        return {host: problems[host] for host in self._installation.servers if problems.get(host)}
+
+    def exec_error(self, host: str) -> str:
+        """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
+        lines = reversed(self._last_lines(host))
+        return next((line for line in lines if line.endswith(EXEC_ERRORS) or container_on_host.NOT_STARTED in line), "")
+
+    def exit_reason(self, host: str) -> str:
+        """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""
+        lines = self._last_lines(host)
+        return next((printable(line) for line in lines if container_on_host.NOT_STARTED in line), exit_reason(lines))
+
+    def _last_lines(self, host: str) -> list[str]:
+        path = shlex.quote((self._intake.parsers.get(host) or self._installation.specs[host].parser()).path)
+        tail = self._installation.folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true')
+        return [*self.backlog(host), *masking.masked(tail).splitlines()]
+
+    def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
+        """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
+        started = {
+            host: server
+            for host, server in self._installation.servers.items()
+            if host not in self._installation.unstarted
+        }
+        inspections = {host: server.inspection for host, server in started.items() if server.inspection}
+        if not inspections:
+            return
+        data_dirs = {host: folder / "data" for host, folder in folders.items()}
+
+        def fetch(host: str) -> None:
+            self._installation.folders[host].chown_to_login()
+            if host in inspections:
+                data_folder.fetch(
+                    self._cluster.remotes[host],
+                    f"{self._installation.directory}/{inspections[host].directory}",
+                    data_dirs[host],
+                    deadline_s,
+                )
+
+        missing = self._cluster.on_each_host(fetch, raises=False)
+        for host, problem in missing.items():
+            self._monitor.log(f"{host}: the data of its server is not inspected: {problem}")
+        try:
+            for host, reported in _find_errors(inspections, data_dirs):
+                value = {"signature": reported.signature, "line": reported.line, "count": reported.count}
+                self._monitor.report(host, "complaint", value, controller_ns=time.monotonic_ns())
+        except HarnessError:
+            raise
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser, on files that may hold anything
+            self._monitor.log(f"the servers' data cannot be inspected: {describe_unexpected(error)}")
+        finally:
+            masking.mask_files(path for folder in data_dirs.values() for path in folder.rglob("*"))
+
+    def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
+        """Fetch every host's logs and journal into its folder.  Returns what could not be fetched, and why."""
+        started = time.monotonic()
+        problems: list[str] = []
+
+        def fetch(host: str) -> None:
+            self._installation.folders[host].chown_to_login()
+            for log in () if host in self._installation.unstarted else self._installation.specs[host].logs:
+                remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
+                try:
+                    self._cluster.remotes[host].get(
+                        f"{self._installation.directory}/{log}", folders[host] / log, deadline_s=remaining_s
+                    )
+                except UNREACHABLE as error:
+                    problems.append(f"{log} of {host} could not be fetched: {error}")
+                finally:
+                    masking.mask_files([folders[host] / log])
+
+        failures = self._cluster.on_each_host(fetch, raises=False)
+        return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+
+
+def _find_errors(
+    inspections: Mapping[str, Inspection], copies: Mapping[str, Path]
+) -> Iterator[tuple[str, ReportedError]]:
+    """Run the inspections on the local copies that have arrived.  Both are by host."""
+    hosts_by_directory: dict[str, list[str]] = {}
+    for host, inspection in inspections.items():
+        hosts_by_directory.setdefault(inspection.directory, []).append(host)
+    for hosts in hosts_by_directory.values():
+        yield from inspections[hosts[0]].find_errors({host: copies[host] for host in hosts if copies[host].is_dir()})

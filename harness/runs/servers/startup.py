@@ -1,0 +1,380 @@
+"""The order in which servers and services first start, and what becomes of the services.
+
+The model.  Each host waits until what its `Startup.depends_on` names has started, is healthy, or has exited with 0.
+All hosts that need not wait start at one instant.  The *set-up* lasts until the servers have their first leader.
+
+    setup  |--exit 0--|
+    n1 n2 n3          |--healthy------------------leader-------- faults ...
+    init                         |--rs.initiate()--|
+
+The rules:
+
+1.  A service that a server depends on, even through others, is *required*.  If it fails during the set-up and no
+    policy restarts it, the run ends.  So it does if a server or a required service waits in vain.  Any other service,
+    such as a dashboard, may fail or never start.  Its failure ends the run only if no first leader comes.
+2.  The set-up is our time.  Servers may be waiting for a peer that we have not started, or for a job that forms the
+    cluster.  So their reports are held back, and those from before the last start are dated at that start, as with
+    `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
+3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
+    The history has no report of that process.  Any other exit of a server is judged as usual.
+4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Its
+    first such exit is an op (`checker.services`).  An exit with 0 is the end of a job, unless a server depends on it.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.plural import plural
+from onethrone.checker.schema import RunOp, ServiceEnd, Stopped
+from onethrone.harness import UsageError
+from onethrone.harness.common import signals
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder, Report
+from onethrone.harness.systems.containers import Condition
+from onethrone.harness.systems.interface import ServerSpec
+from onethrone.harness.systems.logs.log_parsing import printable
+
+AWAITED: dict[Condition, str] = {
+    "service_started": "has started",
+    "service_healthy": "is healthy",
+    "service_completed_successfully": "has completed",
+}
+QUOTED_LINES = 8
+LOGGED_EXITS = 3
+"""Maximum number of a service's exits that the user is shown while the run lasts."""
+_OF_A_PROCESS = ("started", "state", "status", "stored", "stopped")
+
+
+class SetupFailed(UsageError):
+    """A service has failed before the first fault, or something that others wait for did not happen."""
+
+
+@dataclass
+class _Progress:
+    """How far a server or a service has come."""
+
+    name: str
+    started: bool = False
+    why_unstarted: str = ""
+    """Why we have given up starting this service."""
+    health: str = "starting"
+    health_output: str = ""
+    was_healthy: bool = False
+    completed: bool = False
+    last_exit: Stopped | None = None
+    is_gone: bool = False
+    """Whether it has exited, and nothing restarts it."""
+    exits: int = 0
+    late_exits: int = 0
+    """Number of its exits after the set-up (rule 4)."""
+
+
+class StartOrder:
+    """Follows the servers and services of a run.  Thread-safe.
+
+    Args:
+        specs: What runs on each host.
+        services: Those of the hosts that run a service.
+        checked: Those that have a health check.
+        monitor: The run's monitor.
+        output: Returns the last lines that a host's program printed.
+    """
+
+    def __init__(
+        self,
+        specs: Mapping[str, ServerSpec],
+        services: Collection[str],
+        checked: Collection[str],
+        monitor: ClusterMonitor,
+        output: Callable[[str], Sequence[str]],
+    ) -> None:
+        self._startups = {host: spec.startup for host, spec in specs.items()}
+        self._services = services
+        self._checked = checked
+        self._monitor = monitor
+        self._output = output
+        self._progress = {host: _Progress(startup.name or host) for host, startup in self._startups.items()}
+        self._hosts = {progress.name: host for host, progress in self._progress.items()}
+        self._required = self._with_dependencies([host for host in specs if host not in services])
+        self._changed = threading.Condition()
+        self._steps_ns = [0]
+        """When a server was last started, and each later step of the set-up, by `time.monotonic_ns`."""
+        self._is_set_up = self._has_ended = False
+        self._setup_s = 0.0
+        self._setup_exits: Counter[str] = Counter()
+
+    def _with_dependencies(self, hosts: list[str]) -> list[str]:
+        for host in hosts:  # the list grows meanwhile
+            names = self._startups[host].depends_on
+            hosts += [other for name, other in self._hosts.items() if name in names and other not in hosts]
+        return hosts
+
+    @property
+    def has_setup(self) -> bool:
+        """Whether there is more to do than to start all servers at once."""
+        ordered = any(startup.depends_on or startup.restart != "no" for startup in self._startups.values())
+        return ordered or bool(self._services or self._checked)
+
+    # ---- starting ----------------------------------------------------------------------------------------------------
+
+    def start(self, hosts: Sequence[str], start: Callable[[Sequence[str]], None], deadline_s: float) -> None:
+        """Call `start` for each host as soon as it may start.  Returns early if a server has exited permanently.
+
+        Raises SetupFailed, and what `start` raises.
+        """
+        self._refuse_unchecked()
+        waiting, until, logged = list(hosts), time.monotonic() + deadline_s, set[str]()
+        while waiting:
+            self._await_news(waiting, until - time.monotonic())
+            self.refuse_failed()
+            if any(self.is_gone(host) for host in hosts if host not in self._services):
+                return
+            if not (ready := self._ready(waiting)):
+                waiting = self._give_up(waiting, deadline_s)
+                continue
+            self._note_start(ready)
+            start(ready)
+            waiting = [host for host in waiting if host not in ready]
+            for line in self._describe_waits(waiting, logged):
+                self._monitor.log(line)
+
+    def _give_up(self, waiting: Sequence[str], deadline_s: float) -> list[str]:
+        """Returns those that go on waiting, without some that wait in vain.  Raises SetupFailed if one is required."""
+        in_vain = [host for host in waiting if any(self._is_hopeless(*one[1:]) for one in self._unmet([host]))]
+        if required := [host for host in in_vain or waiting if host in self._required]:
+            raise self._error(*self._why_waiting(required, deadline_s))
+        for host in in_vain or waiting:
+            self._progress[host].why_unstarted = why = self._why_waiting([host], deadline_s)[1]
+            self._monitor.log(f"{why}; no server depends on it, so the run goes on without it")
+        return [host for host in waiting if not self._progress[host].why_unstarted]
+
+    def _await_news(self, waiting: Sequence[str], deadline_s: float) -> None:
+        with self._changed:
+            for slice_s in signals.slices(deadline_s):
+                if self._changed.wait_for(lambda: self._ready(waiting) or self._is_stuck(waiting), slice_s):
+                    return
+
+    def _note_start(self, hosts: Sequence[str]) -> None:
+        with self._changed:
+            for host in hosts:
+                self._progress[host].started = True
+                if host in self._services:
+                    self._monitor.log(f"starting the service {self._progress[host].name} on {host}; no fault hits it")
+                else:
+                    self._steps_ns = [time.monotonic_ns()]
+
+    def _unmet(self, hosts: Sequence[str]) -> Iterator[tuple[str, str, Condition]]:
+        """Each of these hosts that waits, with the host that it waits for, and the condition."""
+        for host in hosts:
+            for name, condition in self._startups[host].depends_on.items():
+                other = self._progress[self._hosts[name]]
+                met = {"service_started": other.started, "service_healthy": other.was_healthy}
+                if not met.get(condition, other.completed):
+                    yield host, self._hosts[name], condition
+
+    def _ready(self, waiting: Sequence[str]) -> list[str]:
+        return [host for host in waiting if not any(self._unmet([host]))]
+
+    def _is_hopeless(self, host: str, condition: Condition) -> bool:
+        progress = self._progress[host]
+        is_unhealthy = condition == "service_healthy" and progress.health == "unhealthy"
+        return progress.is_gone or is_unhealthy or bool(progress.why_unstarted)
+
+    def _is_stuck(self, waiting: Sequence[str]) -> bool:
+        exited = any(self.is_gone(host) for host in self._progress if host not in self._services)
+        return exited or bool(self.failed()) or any(self._is_hopeless(*unmet[1:]) for unmet in self._unmet(waiting))
+
+    def _describe_waits(self, waiting: Sequence[str], logged: set[str]) -> Iterator[str]:
+        for _, other, condition in self._unmet(waiting):
+            line = f"waiting until {self._label(other)} {AWAITED[condition]}"
+            if self._progress[other].started and line not in logged:
+                logged.add(line)
+                yield line
+
+    # ---- failures ----------------------------------------------------------------------------------------------------
+
+    def is_gone(self, host: str) -> bool:
+        """Whether its program has exited by itself, and nothing restarts it."""
+        return self._progress[host].is_gone
+
+    def has_failed(self, host: str) -> bool:
+        """Whether it is a service that has failed permanently."""
+        return host in self._services and self.is_gone(host) and not self._progress[host].completed
+
+    def failed(self) -> list[str]:
+        """The hosts whose required services have failed permanently."""
+        return list(filter(self.has_failed, self._required))
+
+    def refuse_failed(self, *, no_leader: bool = False) -> None:
+        """Raise SetupFailed if a required service has failed permanently.  With `no_leader`, any may be to blame."""
+        for host in filter(self.has_failed, self._services) if no_leader else self.failed():
+            raise self._error(
+                host,
+                ("no first leader came, and " if no_leader else "")
+                + f"{self._label(host)} {self._last_exit(host).describe()}",
+                "Repair the service, or leave it out if the servers do not need it.",
+            )
+
+    def _refuse_unchecked(self) -> None:
+        for host, other, condition in self._unmet(list(self._startups)):
+            if condition == "service_healthy" and other not in self._checked:
+                raise SetupFailed(
+                    f"{self._label(host)} waits until {self._label(other)} is healthy, but that has no health check",
+                    remedy="Give it a healthcheck, or depend on it with the condition service_started.",
+                )
+
+    def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, str]:
+        """The host that is most to blame, the problem, and a remedy."""
+        host, other, condition = max(
+            self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
+        )
+        progress, remedy = self._progress[other], "Look at its log."
+        if progress.is_gone:
+            outcome = f"it {self._last_exit(other).describe()}"
+        elif progress.why_unstarted:
+            outcome = "it never starts"
+        elif self._is_hopeless(other, condition):
+            outcome = "its health check has failed too often"
+        else:
+            outcome = f"that did not happen within {deadline_s:g} s"
+            remedy = "If it only needs more time, raise [time] start_s."
+        if condition == "service_healthy" and progress.health_output:
+            outcome += f"; the check printed: {progress.health_output}"
+        problem = f"{self._label(host)} waits until {self._label(other)} {AWAITED[condition]}, but {outcome}"
+        return other, problem, remedy
+
+    def _error(self, host: str, problem: str, remedy: str) -> SetupFailed:
+        lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
+        quoted = f"\n  The last lines of {self._progress[host].name}:{lines}" if lines else ""
+        return SetupFailed(problem + quoted, remedy=f"No fault was injected. {remedy}")
+
+    def hints(self) -> list[str]:
+        """What may explain that no first leader came."""
+        hints = []
+        for host, progress in self._progress.items():
+            if progress.why_unstarted:
+                hints.append(progress.why_unstarted)
+            elif progress.exits and not progress.completed and (host in self._services or not progress.is_gone):
+                words = "".join(f": {printable(line)}" for line in self._last_exit(host).last_lines[:1])
+                hints.append(f"{self._label(host)} has exited {plural(progress.exits, 'time')}{words}")
+            elif progress.started and host in self._checked and not progress.was_healthy:
+                hints.append(f"the health check of {self._label(host)} never passed: {progress.health_output}")
+            elif progress.started and host in self._services:
+                words = "".join(f"; its last line: {printable(line)[:300]}" for line in self._output(host)[-1:])
+                hints.append(f"{self._label(host)} {'has completed' if progress.completed else 'runs'}{words}")
+        return hints
+
+    def _last_exit(self, host: str) -> Stopped:
+        return self._progress[host].last_exit or Stopped()
+
+    def _label(self, host: str) -> str:
+        name = self._progress[host].name
+        return f"the service {name}" if host in self._services else host if name == host else f"{name} ({host})"
+
+    # ---- events ------------------------------------------------------------------------------------------------------
+
+    def on_event(self, host: str, event: Mapping[str, Any]) -> None:
+        """Take note of an event of the host's injector."""
+        with self._changed:
+            if event["event"] == "health":
+                self._on_health(host, event["status"], " ".join(map(printable, event["output"].split())))
+            elif event["event"] == "lost" and host in self._services:
+                self._on_exit(host, Stopped(last_lines=["its host was lost"]))
+            elif event["event"] == "container-failed":
+                self._on_exit(host, Stopped(last_lines=[event["error"]]))
+            elif event["event"] == "stopped" and not event.get("asked") and not self._has_ended:
+                self._on_exit(host, msgspec.convert(event, Stopped))
+            self._changed.notify_all()
+        self._monitor.wake()
+
+    def _on_health(self, host: str, status: str, output: str) -> None:
+        progress = self._progress[host]
+        if status == "healthy" and not progress.was_healthy:
+            progress.was_healthy = True
+            self._steps_ns.append(time.monotonic_ns())
+            self._monitor.log(f"{self._label(host)} is healthy")
+        progress.health, progress.health_output = status, output
+
+    def _on_exit(self, host: str, stopped: Stopped) -> None:
+        progress, succeeded = self._progress[host], (stopped.how, stopped.code) == ("exit", 0)
+        progress.exits += 1
+        progress.last_exit, progress.is_gone = stopped, not (stopped.restarts or stopped.permitted_by)
+        progress.completed |= succeeded
+        if host not in self._services:
+            return
+        if not self._is_set_up:
+            self._steps_ns.append(time.monotonic_ns())
+        is_spared = self.has_failed(host) and host not in self._required
+        if is_spared or (self._is_set_up and (not succeeded or self._is_needed(host))):
+            progress.late_exits += 1
+            if progress.late_exits == 1:
+                self._monitor.note_service_exit(progress.name)
+        if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
+            what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
+            sequel = "; no server depends on it, so the run goes on" if is_spared else ""
+            restart = "; its policy restarts it" if stopped.restarts else ""
+            self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
+
+    def _is_needed(self, service: str) -> bool:
+        name = self._progress[service].name
+        servers = (startup for host, startup in self._startups.items() if host not in self._services)
+        return any(startup.depends_on.get(name) in ("service_started", "service_healthy") for startup in servers)
+
+    # ---- the history -------------------------------------------------------------------------------------------------
+
+    def end_setup(self, recorder: Recorder, run: RunOp) -> None:
+        """Record the reports that were held back, by rules 2 and 3.  Later calls do nothing."""
+        with self._changed:
+            steps_ns, self._is_set_up = list(self._steps_ns), True
+        recorder.release_reports(lambda reports: self._edit(reports, steps_ns, run))
+
+    def _edit(self, reports: list[Report], steps_ns: list[int], run: RunOp) -> list[Report]:
+        now, first_ns = time.monotonic_ns(), min((report.controller_ns for report in reports), default=0)
+        exits = list(_exits_before_joining(reports))
+        self._setup_exits = Counter(report.host for report in exits)
+        last_exit_ns = {report.host: report.controller_ns for report in exits}
+        began_ns = max([steps_ns[0], *last_exit_ns.values()])
+        steps_ns = [began_ns, *(step_ns for step_ns in steps_ns if step_ns > began_ns)]
+        steps_ns += [now] if self._services or self._checked else []  # either may still be forming the cluster
+        bound_ns = min(run.boot_ns, (run.at_fast_bounds().bounds.convergence_s or 0) * 1e9)
+        floor_ns = next((step_ns for step_ns in steps_ns if now - step_ns < bound_ns), steps_ns[-1])
+        self._setup_s = round(max(0, floor_ns - first_ns) / 1e9, 1) if reports else 0.0
+        return [
+            report._replace(controller_ns=max(report.controller_ns, floor_ns))
+            for report in reports
+            if report.f not in _OF_A_PROCESS or report.controller_ns > last_exit_ns.get(report.host, -1)
+        ]
+
+    def on_shutdown(self) -> None:
+        """We are about to stop the servers, which may end a service, too."""
+        self._has_ended = True
+
+    def end_fields(self) -> dict[str, Any]:
+        """The fields of the op `end` that `checker.services` reads."""
+        ran = [host for host in self._services if not self._progress[host].why_unstarted]
+        services = {self._progress[host].name: self._service_end(host) for host in ran}
+        fields = {"services": services, "setup_s": self._setup_s, "setup_exits": dict(self._setup_exits)}
+        return {name: msgspec.to_builtins(value) for name, value in fields.items() if value}
+
+    def _service_end(self, host: str) -> ServiceEnd:
+        if not (exits := self._progress[host].late_exits):
+            return ServiceEnd(host)
+        last = self._last_exit(host)
+        return ServiceEnd(host, exits, last.restarts, printable(next(iter(last.last_lines), "")))
+
+
+def _exits_before_joining(reports: Sequence[Report]) -> Iterator[Report]:
+    joined: set[str] = set()
+    for report in reports:
+        if report.f == "state" and report.value.get("role") != "LOOKING":
+            joined.add(report.host)
+        elif report.f == "stopped" and report.value.get("restarts") and report.host not in joined:
+            yield report

@@ -1,0 +1,350 @@
+"""The layout of a line of any system's log: its time, its level, its thread and logger, and its message.
+
+The model.  A line is a JSON object, pairs of `key=value`, or text.  Text has a time near its start, and what follows
+the time has one of a few shapes (`_SHAPES`).  A logging library's pattern is free, so the shapes accept its parts in
+any usual order.  A part that could also be the first word of a message stays in the message.
+
+>>> record = parse_layout("2031-03-04 00:00:01,250 [myid:2] - WARN  [main:Follower@9] - lost the leader")
+>>> record.layout, record.level, record.context, record.message
+('log4j', 'warn', '[myid:2] - [main:Follower@9] -', 'lost the leader')
+
+`parse_layout` is strict, because verdicts rest on it.  The report only displays logs, so `timestamp`, `level` and
+`message` also guess at lines of no known layout.  They ignore the date and the zone.
+
+>>> line = b"node 3 00:00:01,250 WARN lost the leader"
+>>> timestamp(line), level(line)
+((1250000000, 1000000), 'warn')
+>>> message('{"level":"info","ts":"2031-03-04T10:00:00.100Z","msg":"became leader","term":7}')
+'became leader term=7'
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness.systems.logs.log_formats import Level, Record, Timestamp
+from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, read_time, time_of_value
+
+LEVELS: tuple[Level, ...] = ("error", "warn", "info", "debug")
+"""From the most severe to the least."""
+
+HEAD_BYTES = 120
+"""How far into a line of plain text its timestamp and its level may be."""
+
+_LEVEL_WORDS: dict[Level, str] = {
+    "error": "error err e fatal ftl f panic dpanic critical crit c severe emerg emer alert",
+    "warn": "warn warning wrn w",
+    "info": "info inf i notice log",
+    "debug": "debug dbg d trace trc fine verbose",
+}
+_LEVEL_OF = {word.encode(): level for level, words in _LEVEL_WORDS.items() for word in words.split()}
+_WORDS = b"|".join(word for word in _LEVEL_OF if len(word) > 1)
+_LEVEL = re.compile(
+    rb"\b(%b)\b|\[(%b)\]|\blevel=\"?(\w+)|^([IWEF])\d{4} | ([IWECD]) \| " % (_WORDS.upper(), _WORDS),
+)
+_JSON_LEVEL = re.compile(rb'"(?:@?level|log\.level|severity|lvl|s)": ?"([A-Za-z]+)')
+_CRASH = re.compile(rb"panic: |fatal error: |Traceback |Exception in thread |thread '.*' panicked ")
+_CONTINUATION = re.compile(
+    rb"\s|$|Caused by|Traceback |goroutine |created by |[\w.$]*(?:Error|Exception)\b|[\w./*-]{1,200}\(.*\)$"
+)
+
+_TIME_OF_DAY = re.compile(rb"(?<![\d:])([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:[.,](\d{1,9})\d*)?(?![\d:]\d)")
+_SECONDS = re.compile(rb"\[? *(\d{1,10})\.(\d{3,9})[\] ]")
+_JSON_TIME = re.compile(rb'"(ts|time|@?timestamp|\$date|at|host_time)": ?(?:"([^"]{8,40})"|(\d{1,19})(?:\.(\d{1,9}))?)')
+_MONOTONIC_FIELDS = (b"at", b"host_time")
+"""The fields in which the servers that we bring report nanoseconds of their host's clock."""
+
+_AFTER_PREFIX = re.compile(rb"(?:Z|[+-]\d\d:?\d\d)?[\]:|\"]* *(?:\[.{0,200}?\] - |- )?")
+_MESSAGE_FIELDS = ("msg", "message", "@message")
+_PREFIX_FIELDS = {"ts", "time", "timestamp", "@timestamp", "t", "at", "host_time", "level", "@level", "s", "caller"}
+
+_LEVEL_BY_WORD: dict[str, Level] = {
+    **{
+        spelling.decode(): level for word, level in _LEVEL_OF.items() for spelling in (word, word.upper(), word.title())
+    },
+    **dict.fromkeys(("N", "*"), "info"),
+    **dict.fromkeys(("T", ".", "-", "D1", "D2", "D3", "D4", "D5"), "debug"),
+    "#": "warn",
+}
+_WORD = "(?:INFO|WARN(?:ING)?|ERROR|DEBUG|TRACE|FATAL|CRITICAL|SEVERE|NOTICE|PANIC)"
+_BRACKETS = r"(?>\[[^\s]{0,300}\](?= )|\[[^\[\]]{0,200}\])"
+_DOTTED = r"[A-Za-z_][\w$]{0,80}+(?:\.[A-Za-z_][\w$]{0,80}+){1,20}+"
+_CLASS = rf"(?:{_DOTTED}|(?:[A-Z][a-z\d]*+){{1,9}}(?<=[a-z])[A-Z][\w$]{{1,80}}+)"
+_PLACE = r"(?::\d+|\([\w$.<>:]{1,200}\)|:[\w$<>]{1,80}\(\d+\))?"
+_BEFORE_LEVEL = rf"(?:[-|] ++|{_BRACKETS} *+|[\w.$-]{{1,200}}+ ++- ++){{0,5}}?"
+_AFTER_LEVEL = "|".join(
+    (
+        r" +\[.{0,400}?\] +- ",  # [thread:class@line] -
+        rf" +\[{_DOTTED}\] \(\S{{1,300}}\) ",  # JBoss
+        r" +\d+ --- (?:\[.{0,200}?\] )+\S+ +: ",  # Spring Boot
+        rf"(?: +-)? *(?:{_BRACKETS} *){{0,3}}(?:\(?{_CLASS}{_PLACE}\)?(?::| +[-:])|[A-Z][a-z]+(?::\d+)? +-) ",
+        rf" +{_BRACKETS} +{_DOTTED}{_PLACE} ",
+        r" *(?:\|[^|]{1,200}(?=\|)){0,5}\| ",
+        r"(?: *\[\S{1,300}\](?= )){0,3} *(?:[-:] +)?",
+    )
+)
+_SHAPES = {
+    "capnslog": r"()([CEWNIDT]) \| ((?:[\w./-]{1,80}: )?)",
+    "hclog": r"()\[(INFO|WARN|ERROR|DEBUG|TRACE|ERR(?=\] [a-z][\w.-]*: ))\] +(?![\[-])((?:[a-z][\w.-]*: )?)",
+    "nats": r"()\[(INF|WRN|ERR|FTL|DBG|TRC)\]() ",
+    "python": rf"()({_WORD}):( )",
+    "zap": r"()(?i:(debug|info|warn|error|d?panic|fatal))\t((?:[^\s{]+\t(?!\{)){0,2})",
+    "log4j": rf"({_BEFORE_LEVEL})\[? ?({_WORD})\b(?: ?\])?({_AFTER_LEVEL})",
+    "mongodb": r"()([FEWID]|D\d) +((?:[A-Z_]+|-) +\[[^\]]{1,200}\] )",
+    "text": r"()\[(debug|info|notice|warn(?:ing)?|error|critical)\]() ",
+}
+"""What follows the time.  The groups are the context before the level, the level, and the context after it."""
+_SHAPE_NAMES = tuple(_SHAPES)
+_ANY_SHAPE = re.compile("|".join(_SHAPES.values()), re.ASCII)
+_KAFKA_END = re.compile(r" (\([a-z]\w*(?:\.[\w$]+)+\)(?: \[.*\])?)")
+_AFTER_TIME = re.compile(r"\]?[:;]?[ \t]?")
+_LEAD = re.compile(
+    r"(?P<redis>\d+:[XCMS] )|(?P<pid>\[\d+\] )|(?P<raft>raft)(?=\d)| *\[?(?=[\dA-Z])"
+    rf"(?:(?P<level>{_WORD})\b ?\]?(?: +-)? *(?:\[\S{{1,300}}\] +)?\[?)?",
+    re.ASCII,
+)
+"""What may precede the time."""
+_REDIS_MARK = re.compile(r"([#*.-]) ")
+_KLOG = re.compile(r" *(\d+ \S+:\d+)\] ")
+_LEVEL_FIRST = re.compile(_AFTER_LEVEL, re.ASCII)
+_PYTHON_DEFAULT = re.compile(rf"({_WORD}):([\w.]+):")
+_PAIR = re.compile(r'(?<!\S)([\w.@-]+)=(?:"((?:[^"\\]|\\.)*+)"|([^\s"]*+)(?!"))')
+_LOGFMT = re.compile(r"(?:[\w.@-]{1,80}=\S{0,300}+ ){0,9}(?:time|timestamp|ts|level)=")
+_ESCAPE = re.compile(r'\\(["\\tn])')
+
+TIME_FIELDS = ("ts", "@timestamp", "t", "time", "timestamp", "instant", "timeMillis", "asctime", "date")
+_LEVEL_FIELDS = ("level", "@level", "log.level", "s", "severity", "levelname", "lvl")
+_THREAD_FIELDS = ("thread", "thread_name", "threadName", "process.thread.name", "ctx")
+_LOGGER_FIELDS = ("logger", "@module", "logger_name", "loggerName", "log.logger", "c")
+_JSON_NAMES = {"caller": "zap", "@message": "hclog", "ctx": "mongodb", "log.level": "ECS", "loggerName": "log4j2"}
+_JSON_NAMES |= {"logger_name": "logstash"}
+_JSON_KEY = re.compile(r'[{,] *"([^"\\]*)" *: *')
+_decode = msgspec.json.Decoder(dict[str, Any]).decode
+_decode_value = json.JSONDecoder().raw_decode
+
+
+def parse_layout(line: str, time: tuple[Timestamp, int] | None = None) -> Record:
+    """Take apart a line that has no envelope.  If it has no known layout, its message is the whole line.
+
+    `time` is the result of `read_time(line)`, if the caller already has it.
+    """
+    if time := time or read_time(line):
+        return _after_time(line, *time)
+    if line.startswith("{"):
+        return json_record(line, *json_fields(line))
+    if _LOGFMT.match(line):
+        fields = {key: _unescaped(quoted) or bare for key, quoted, bare in _PAIR.findall(line)}
+        return _fields_record(line, fields, "logfmt")
+    lead = _LEAD.match(line)
+    if lead and lead.end() and (time := read_time(line, lead.end())):
+        return _after_lead(line, lead, *time)
+    if match := _PYTHON_DEFAULT.match(line):
+        return Record(line, line[match.end() :], None, _LEVEL_BY_WORD[match[1]], match[2], layout="python")
+    return _shaped(line, None, lead.end() if lead and lead["pid"] else 0) or Record(line, line)
+
+
+def _unescaped(text: str) -> str:
+    return _ESCAPE.sub(lambda match: {"t": "\t", "n": "\n"}.get(match[1], match[1]), text)
+
+
+def _after_time(line: str, time: Timestamp, end: int) -> Record:
+    if line[0] in "IWEF" and (klog := _KLOG.match(line, end)):
+        return Record(line, line[klog.end() :], time, _LEVEL_BY_WORD[line[0]], klog[1], layout="klog")
+    start = end + 1 if line[end : end + 1] == " " else _end_of(_AFTER_TIME, line, end)
+    if record := _shaped(line, time, start):
+        return record
+    return Record(line, line) if line[:end].isdigit() else Record(line, line[start:], time, layout="text")
+
+
+def _after_lead(line: str, lead: re.Match[str], time: Timestamp, end: int) -> Record:
+    if lead["level"]:
+        start = _end_of(_LEVEL_FIRST, line, end + line.startswith("]", end))
+        context = line[lead.end("level") : lead.end()] + line[end:start]
+        return Record(line, line[start:], time, _LEVEL_BY_WORD[lead["level"]], context.strip(), layout="log4j")
+    process = (lead["redis"] or lead["pid"] or "").rstrip()
+    if process and (mark := _REDIS_MARK.match(line, end + 1)):
+        return Record(line, line[mark.end() :], time, _LEVEL_BY_WORD[mark[1]], process, layout="redis")
+    record = _after_time(line, time, end)
+    if lead["raft"]:
+        record.layout, record.context = "raft", "raft:"
+    elif process:
+        record.context = f"{process} {record.context}".rstrip()
+    return record
+
+
+def _end_of(pattern: re.Pattern[str], line: str, start: int) -> int:
+    match = pattern.match(line, start)
+    return match.end() if match else start
+
+
+def _shaped(line: str, time: Timestamp | None, start: int) -> Record | None:
+    start += time is not None and line.startswith(" ", start)  # a level that is padded on the left
+    if match := _ANY_SHAPE.match(line, start):
+        last = match.lastindex or 0
+        name = _SHAPE_NAMES[last // 3 - 1]
+        before, word, after = match.group(last - 2, last - 1, last)
+        record = Record(line, line[match.end() :], time, _LEVEL_BY_WORD.get(word), (before + after.lstrip()).rstrip())
+        record.layout = name
+        if name == "log4j" and not before and line.endswith((")", "]")):
+            _take_trailing_logger(record, match.start(last))
+        elif name == "zap":
+            _take_trailing_fields(record)
+        return record
+    return None
+
+
+def _take_trailing_logger(record: Record, start: int) -> None:
+    """Kafka's pattern has the logger after the message, and Strimzi's the thread after that."""
+    line = record.line
+    if match := _KAFKA_END.fullmatch(line, max(start, line.rfind(" ("))):
+        record.message, record.context, record.layout = line[start : match.start()].lstrip(), match[1], "kafka"
+
+
+def _take_trailing_fields(record: Record) -> None:
+    text, tab, rest = record.message.partition("\t{")
+    if tab:
+        record.message, record.fields = text, json_fields("{" + rest)[0]
+
+
+def json_fields(line: str) -> tuple[dict[str, Any], bool]:
+    """The fields of a JSON object, and whether it is whole.  Of a damaged object, the fields before the damage.
+
+    >>> json_fields('{"msg":"became leader","term":1')
+    ({'msg': 'became leader'}, False)
+    """
+    try:
+        return _decode(line), True
+    except JSON_ERRORS:
+        pass
+    fields, end = {}, 0
+    while key := _JSON_KEY.match(line, end):
+        try:
+            end = _decode_value(line, key.end())[1]
+            value = msgspec.json.decode(line[key.end() : end])  # stricter: no NaN, no lone surrogates
+        except (ValueError, *JSON_ERRORS):
+            break
+        if line.startswith((",", "}"), end) or not isinstance(value, int | float):
+            fields[key[1]] = value
+    return fields, False
+
+
+def json_record(line: str, fields: dict[str, Any], is_whole: bool) -> Record:
+    """The record of a line of JSON, from the result of `json_fields`."""
+    if not is_whole:
+        return _fields_record(line, fields, "damaged JSON") if line.startswith('{"') else Record(line, line)
+    for key, name in _JSON_NAMES.items():
+        if key in fields:
+            return _fields_record(line, fields, f"{name} JSON")
+    return _fields_record(line, fields, "JSON")
+
+
+def _fields_record(line: str, fields: dict[str, Any], layout: str) -> Record:
+    thread, logger = text_field(fields, _THREAD_FIELDS), text_field(fields, _LOGGER_FIELDS)
+    return Record(
+        line,
+        text_field(fields, _MESSAGE_FIELDS),
+        time_field(fields),
+        _LEVEL_BY_WORD.get(text_field(fields, _LEVEL_FIELDS)),
+        f"[{thread}] {logger}".rstrip() if thread else logger,
+        fields,
+        layout=layout,
+    )
+
+
+def time_field(fields: Mapping[str, Any]) -> Timestamp | None:
+    """The time of a JSON object, under any of its usual names."""
+    for name in TIME_FIELDS:
+        if name in fields and (time := time_of_value(fields[name])):
+            return time
+    return None
+
+
+def text_field(fields: Mapping[str, Any], names: tuple[str, ...]) -> str:
+    """The first of these fields that is a text, or "".  A name with dots also stands for nested objects."""
+    for name in names:
+        value = fields.get(name)
+        if value is None and "." in name:
+            head, _, rest = name.partition(".")
+            value = text_field(fields[head], (rest,)) if isinstance(fields.get(head), dict) else None
+        if value and isinstance(value, str):
+            return value
+    return ""
+
+
+def timestamp(line: bytes) -> tuple[int, int] | None:
+    """A line's time on its server's clock, modulo a day, and its resolution, in nanoseconds.  None if absent."""
+    if line.startswith(b"{"):
+        field = _JSON_TIME.search(line)
+        if field is None:
+            return None
+        if field[3]:
+            return _number(field[3], field[4], nanoseconds=field[1] in _MONOTONIC_FIELDS)
+        line = field[2]
+    if match := _TIME_OF_DAY.search(line, 0, HEAD_BYTES):
+        hours, minutes, seconds, fraction = match.groups()
+        return _with_fraction(int(hours) * 3600 + int(minutes) * 60 + int(seconds), fraction)
+    match = _SECONDS.match(line)
+    return _with_fraction(int(match[1]), match[2]) if match else None
+
+
+def _number(whole: bytes, fraction: bytes | None, *, nanoseconds: bool) -> tuple[int, int]:
+    """Since 1970, seconds have 10 digits, milliseconds 13, and so on."""
+    if nanoseconds and not fraction:
+        return int(whole) % DAY_NS, 1
+    return _with_fraction(int(whole[:10]), (whole[10:] + (fraction or b""))[:9])
+
+
+def _with_fraction(seconds: int, fraction: bytes | None) -> tuple[int, int]:
+    resolution_ns: int = 10 ** (9 - len(fraction or b""))
+    return (seconds * SECOND_NS + int(fraction or 0) * resolution_ns) % DAY_NS, resolution_ns
+
+
+def level(line: bytes) -> Level | None:
+    """The level that a line states.  The first line of a crash is an error."""
+    match = _JSON_LEVEL.search(line) if line.startswith(b"{") else _LEVEL.search(line, 0, HEAD_BYTES)
+    if match:
+        return _LEVEL_OF.get(match[match.lastindex or 0].lower())
+    return "error" if _CRASH.match(line) else None
+
+
+def is_continuation(line: bytes) -> bool:
+    """Whether a line without a timestamp continues the one before it, as a stack trace does."""
+    return _CONTINUATION.match(line) is not None
+
+
+def message(line: str) -> str:
+    """A line without its timestamp, level and thread.  Of a JSON object, its message and then its other fields."""
+    if line.startswith("{"):
+        try:
+            return _json_message(msgspec.json.decode(line))
+        except JSON_ERRORS:
+            return line
+    head = line.encode("ascii", "replace")  # one byte for each character
+    stamp = _TIME_OF_DAY.search(head, 0, HEAD_BYTES) or _SECONDS.match(head)
+    marker = _LEVEL.search(head, 0, HEAD_BYTES)
+    end = stamp.end() if stamp and not _has_words(head[: stamp.start()]) else 0
+    if marker and not _has_words(head[end : marker.start()]):
+        end = max(end, marker.end())
+    rest = _AFTER_PREFIX.match(head, end) if end else None
+    return (line[rest.end() :] if rest else "") or line
+
+
+def _has_words(text: bytes) -> bool:
+    """Whether this is part of a sentence, which must not be cut off.  A prefix has a day, a month or a zone at most."""
+    return any(word.islower() and word.isalpha() for word in text.split())
+
+
+def _json_message(fields: dict[str, Any]) -> str:
+    texts = [fields.pop(name) for name in _MESSAGE_FIELDS if isinstance(fields.get(name), str)]
+    others = (f"{name}={_compact(value)}" for name, value in fields.items() if name not in _PREFIX_FIELDS)
+    return " ".join([*texts, *others])
+
+
+def _compact(value: Any) -> str:
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()

@@ -1,0 +1,261 @@
+"""Releases from PyPI, which the controller downloads once and caches.
+
+    archive = fetch_release("pysyncobj", "0.3.14", {"0.3.14": "2f6d..."})
+    archive.path, archive.sha256          a wheel, or a source archive, as PyPI has it
+    list_releases("pysyncobj")            every version, oldest first
+    install("pymongo", "4.10.1", host, folder)      a release and its dependencies, unpacked for such a host
+
+The rules:
+
+1.  A plug-in pins the hash of each version that our docs mention, and an archive with another hash is rejected.  Any
+    other version is trusted on first use, and its hash should be recorded in the run (`Profile.settings`).
+2.  Only the controller fetches.  Hosts get the files over SSH and need no network.
+3.  Archives are cached in `$XDG_CACHE_HOME/onethrone/releases` (by default below `~/.cache`), each whole or not at all.
+
+`fetch_release` is for a plug-in that unpacks an archive itself.  `install` builds a tree for `program_cache`, which has
+its own rules: it pins no hash.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import importlib.metadata
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import files, progress, user_dirs
+from onethrone.harness.systems.packages.program_cache import (
+    Contents,
+    Platform,
+    UnavailableProgram,
+    digest,
+    locked,
+    no_such_release,
+)
+
+DEADLINE_S = 300
+_VERSION = re.compile(r"\d[\w.]{0,40}")
+_VARIES = re.compile(r"__pycache__|\.dist-info/")
+"""What differs between two installations of the same wheels."""
+_LISTED = "Available versions: "
+BUILD_LINES, LINE_MAX = 15, 300
+"""Maximum number of lines of a failed build that an error quotes, and of characters in each."""
+_REACH_REMEDY = "Check the network, or set HTTPS_PROXY, PIP_CERT or PIP_INDEX_URL. Offline, set PIP_NO_INDEX=1."
+_PIP = """
+import json, runpy, sys
+from pip._vendor.packaging.markers import Marker
+host, evaluate = json.loads(sys.argv.pop(1)), Marker.evaluate
+Marker.evaluate = lambda self, environment=None, *a, **k: evaluate(self, {**(environment or {}), **host}, *a, **k)
+runpy.run_module("pip", run_name="__main__", alter_sys=True)
+"""
+"""pip, with the environment markers of its first argument.  Its own `--python-version` and `--platform` do not apply to
+markers.  uv's do, but uv ignores the user's configuration of pip, such as a mirror."""
+
+
+class _NoMatch(UnavailableProgram):
+    """Every index answered, and none has a release that fits."""
+
+
+@dataclass(frozen=True)
+class PyPIArchive:
+    """A release in the cache on this machine.
+
+    Attributes:
+        path: The wheel or source archive, exactly as PyPI serves it.
+        sha256: Its hash, in hexadecimal.
+    """
+
+    path: Path
+    sha256: str
+
+
+def fetch_release(project: str, version: str, pinned: Mapping[str, str]) -> PyPIArchive:
+    """Get a release from the cache, or download it from PyPI.
+
+    Args:
+        project: The name on PyPI.
+        version: A version such as "2.12.3".
+        pinned: The expected SHA-256 hashes, by version.  A version that is not listed is trusted on first use.
+
+    Returns:
+        The archive in the cache.
+
+    Raises:
+        UsageError: The version does not exist, PyPI is out of reach, or the hash is not the pinned one.
+    """
+    if not _VERSION.fullmatch(version):
+        raise UsageError(f"version: {version!r} is not a version, such as 2.12.3")
+    archive = _cached_archive(project, version)
+    if archive.sha256 != pinned.get(version, archive.sha256):
+        raise UsageError(f"{archive.path} is not the {project} {version} that we know: remove it, and try again")
+    return archive
+
+
+@cache
+def _cached_archive(project: str, version: str) -> PyPIArchive:
+    cached = user_dirs.cache() / "releases"
+    name = f"{project}-{version}"
+    try:
+        if not (cached / name).is_dir():
+            with locked(scratch := cached / f".{name}", name):
+                if not (cached / name).is_dir():  # another process may have been faster
+                    _download(project, version, scratch / name)
+                    os.rename(scratch / name, cached / name)
+        (path,) = (cached / name).iterdir()
+        return PyPIArchive(path, hashlib.sha256(path.read_bytes()).hexdigest())
+    except (OSError, ValueError) as error:
+        raise UsageError(f"{name} cannot be saved in {cached}: {error}") from None
+
+
+def list_releases(project: str) -> tuple[str, ...]:
+    """List a project's releases on PyPI.
+
+    Args:
+        project: The name on PyPI.
+
+    Returns:
+        Every version except pre-releases, oldest first.
+
+    Raises:
+        UsageError: The project does not exist, or PyPI is out of reach.
+    """
+    output = _pip(f"the list of releases of {project}", "index", "versions", "--ignore-requires-python", project)
+    listed = next((line for line in output.splitlines() if line.startswith(_LISTED)), _LISTED).removeprefix(_LISTED)
+    return tuple(reversed([version.strip() for version in listed.split(",") if version.strip()]))
+
+
+def _download(project: str, version: str, folder: Path) -> None:
+    progress.current().log(f"downloading {project} {version} from PyPI")
+    with _listing_near(project, version):
+        _pip(f"{project} {version}", "download", "--quiet", "--no-deps", "--dest", str(folder), f"{project}=={version}")
+
+
+@contextlib.contextmanager
+def _listing_near(project: str, version: str) -> Iterator[None]:
+    """If the block fails because the release does not exist, raise an error that lists the nearest ones."""
+    try:
+        yield
+    except _NoMatch:
+        released: tuple[str, ...] = ()
+        with contextlib.suppress(UnavailableProgram):
+            released = list_releases(project) if version else ()
+        if released and version not in released:
+            raise no_such_release(project, version, "PyPI", released) from None
+        raise
+
+
+def install(requirement: str, version: str, host: Platform, folder: Path) -> Contents:
+    """Install a release and its dependencies for such a host, or the newest for "".  The hash covers their files.
+
+    A package that has no wheel is built here, which works for any host if it is pure Python.  Raises
+    UnavailableProgram.
+    """
+    project, subject = requirement.partition("[")[0], f"{requirement} {version}".strip()
+    progress.current().log(f"downloading {subject} from PyPI")
+    pinned, wheels = f"{requirement}=={version}" if version else requirement, str(folder.with_name("wheels"))
+    options = ["--quiet", "--target", str(folder), "--only-binary=:all:", f"--python-version={host.python}"]
+    options += [f"--platform={tag}_{host.machine}" for tag in _platform_tags(host.glibc)]
+    markers = _markers(host)
+    with _listing_near(project, version):
+        try:
+            _pip(subject, "install", *options, pinned, markers=markers)
+        except UnavailableProgram:
+            _pip(subject, "wheel", "--quiet", "--wheel-dir", wheels, pinned, markers=markers)
+            subject += f" for Python {host.python} on {host.machine}"
+            _pip(subject, "install", *options, "-f", wheels, pinned, markers=markers)
+    for script in folder.glob("bin/*"):
+        _use_python_of_host(script)
+    installed = next(iter(importlib.metadata.distributions(name=project, path=[str(folder)])), None)
+    code = [path for path in files.walk(folder) if not _VARIES.search(str(path.relative_to(folder)))]
+    return Contents(installed.version if installed else version, digest(folder, code))
+
+
+def _markers(host: Platform) -> dict[str, str]:
+    """What a dependency's condition sees on such a host (PEP 508)."""
+    return {
+        **dict.fromkeys(("python_full_version", "implementation_version"), host.python),
+        "python_version": ".".join(host.python.split(".")[:2]),
+        "platform_machine": host.machine,
+        "platform_system": "Linux",
+        "sys_platform": "linux",
+    }
+
+
+def _platform_tags(glibc: str) -> list[str]:
+    """The kinds of wheel that a host can run, the best first (PEP 600 and PEP 656)."""
+    if not glibc:
+        return ["musllinux_1_2", "musllinux_1_1"]
+    minor = int(glibc.split(".")[1])
+    return [*(f"manylinux_2_{number}" for number in range(minor, 4, -1)), "manylinux2014", "linux"]
+
+
+def _use_python_of_host(script: Path) -> None:
+    """pip writes the path of our own Python into a script's first line, or into its second if that path is long."""
+    if script.is_file() and script.stat().st_size < 1 << 20 and (text := script.read_bytes()).startswith(b"#!"):
+        script.write_bytes(
+            re.sub(b'"?%s"?' % re.escape(os.fsencode(sys.executable)), b"/usr/bin/env python3", text, count=1)
+        )
+
+
+def _pip(subject: str, *arguments: str, markers: Mapping[str, str] | None = None) -> str:
+    """Run pip, and return its output.  Raises UnavailableProgram."""
+    with tempfile.NamedTemporaryFile("r", errors="replace") as file:
+        command = [sys.executable, "-P", "-c", _PIP, json.dumps(markers or {})]
+        command += ["--disable-pip-version-check", "--log", file.name, *arguments]
+        try:
+            with progress.working(f"downloading {subject}", at_most_s=DEADLINE_S):
+                pip = subprocess.run(
+                    command, capture_output=True, text=True, errors="replace", timeout=DEADLINE_S, check=False
+                )
+        except subprocess.TimeoutExpired:
+            raise UnavailableProgram(
+                f"{subject} did not come from PyPI within {DEADLINE_S} s", remedy=_REACH_REMEDY
+            ) from None
+        log = re.sub(r"(?m)^\d{4}-\S+ ", "", file.read())
+    if pip.returncode:
+        raise _failure(subject, log, pip.stderr)
+    # A list would lack the releases of a skipped index.  Some indexes answer 403 for a project that they do not have.
+    if arguments[0] == "index" and (error := _unreachable(subject, log, answers="40[34]")):
+        raise error
+    return pip.stdout
+
+
+def _failure(subject: str, log: str, stderr: str) -> UnavailableProgram:
+    """Why pip failed.  Only its log has the output of a build, and the indexes that it skipped."""
+    before, *failed = re.split(r"(?m)^ *ERROR: .* exited with -?\d+$", log, maxsplit=1)
+    if failed:
+        step, *output = before.rpartition("Running command ")[2].splitlines()
+        lines = [f"  {line.strip()[:LINE_MAX]}" for line in output if line.strip()][-BUILD_LINES:]
+        return UnavailableProgram(
+            "\n".join([f"the build of {subject}, or of a dependency, failed ({step}):", *lines]),
+            remedy="Install what the build needs on this machine, or choose a release that has a wheel.",
+        )
+    lines = stderr.strip().splitlines() or ["pip gave no reason"]
+    errors = [line.removeprefix("ERROR: ")[:LINE_MAX] for line in lines if line.startswith("ERROR")] or lines[-1:]
+    reasons = [reason for reason in errors if not reason.startswith("Could not find a version")] or errors
+    message = f"{subject} cannot be fetched from PyPI: {'; '.join(reasons)}"
+    if "No matching distribution" in stderr or "ResolutionImpossible" in stderr:
+        return _unreachable(subject, log) or _NoMatch(message)
+    return UnavailableProgram(message)
+
+
+def _unreachable(subject: str, log: str, answers: str = "404") -> UnavailableProgram | None:
+    """The error for the first index that pip skipped, unless its HTTP status matches `answers`."""
+    for url, reason in re.findall(rf"(?m)^ *Could not fetch URL (\S+): (?!{answers} )(.*) - skipping$", log):
+        cause = re.search(r"\[(?:Errno -?\d+|SSL[^]]*)\] ([^'\")(]+)", reason)
+        return UnavailableProgram(
+            f"{subject} cannot be fetched, because the index {url} cannot be reached: "
+            f"{cause[1].strip() if cause else reason[:LINE_MAX]}",
+            remedy=_REACH_REMEDY,
+        )
+    return None

@@ -1,0 +1,1 @@
+"""Faults of clocks: those that one server reads, and the host's own."""

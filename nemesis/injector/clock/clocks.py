@@ -1,0 +1,265 @@
+"""A server's clock, skewed without touching the host's.
+
+The model.  Each fault has an *error*: what the clock has gained or lost through it.  A jump has its whole error at
+once.  Of the faults that change the rate, the latest is in force, and its error grows.  The wall clock is wrong by the
+sum of the errors.  Every process of the server gets that skew in its vDSO (`nemesis.injector.clock.vdso`).
+
+The rules:
+
+1.  Nothing touches a server before its first clock fault, and no clock fault sends it a signal.
+2.  When a fault ends, the wall clock loses its error, as when NTP steps it.
+3.  The monotonic clock moves with the wall clock, but never backwards: it keeps what it has gained until the server
+    starts again.  With `"clock": "wall"` it stays true, and the wall clock may also jump back.
+4.  A fault is refused if it is not safe for one of the server's programs (`nemesis.injector.clock.timed_waits`), unless
+    that one only supervises others.  So is a fault of a shell script, whose `date` exits before we could skew it.
+5.  A change counts when a reading shows lead and rate: the server's own, or that of a probe with a copy of its rows.
+
+Example: a jump of 20 s puts both clocks 20 s ahead.  Afterwards the wall clock is right, and the other stays ahead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import subprocess
+import sys
+import time
+from collections.abc import Generator, Sequence
+from typing import Any, Callable, NamedTuple
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.clock import timed_waits, vdso
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Refused, Unsupported
+
+SCRIPT_PROGRAMS = {"sh", "ash", "dash", "bash", "zsh", "busybox", "sleep"}
+
+
+class FakeClock:
+    """One server's clock.  `on_unsupported` gets the reason when a program is left out."""
+
+    def __init__(self, mode: str, on_unsupported: Callable[[str], None]) -> None:
+        self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
+        self.skew = vdso.Skew()
+        self.faults: dict[str, dict[str, Any]] = {}
+        self.processes: dict[linux.Identity, vdso.SkewedProcess] = {}
+        self.is_watched = False
+        self._errors_ns: dict[str, int] = {}
+        """By fault, at `skew.since`."""
+        self._on_unsupported = on_unsupported
+        self._why_left_out = ""
+        """The latest reason, which also holds while the server is down."""
+
+    def set(self, fault_id: str, change: dict[str, Any], processes: Sequence[linux.Process]) -> None:
+        """Begin a fault of a server with these processes.  Raises Refused."""
+        check_change(change, self.mode)
+        if why := _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out:
+            self._leave_out(why)
+            raise Unsupported("left out, because " + why)
+        self._why_left_out = ""
+        with self._changing():
+            self.faults[fault_id] = change
+            self._errors_ns[fault_id] = round(change["offset_ms"] * 1e6) if change["change"] == "jump" else 0
+
+    def undo(self, fault_id: str) -> None:
+        with self._changing():
+            self.faults.pop(fault_id, None)
+            self._errors_ns.pop(fault_id, None)
+
+    def leap(self) -> None:
+        """A strobing clock comes up to where it would be, and stops again."""
+        with self._changing():
+            self._errors_ns[self._in_force()] = 0
+
+    def started(self) -> None:
+        """The server has started again, so its monotonic clock has no past."""
+        self.skew = self.skew._replace(kept=0)
+
+    def strobe_ms(self) -> float | None:
+        """How long the clock stops before it leaps, if a strobe is in force."""
+        return self.faults.get(self._in_force(), {}).get("period_ms")
+
+    def spread(self, processes: Sequence[linux.Process]) -> list[int]:
+        """Give the server's processes the skew.  Returns those to try again."""
+        known, self.processes, missed = self.processes, {}, []
+        for process in processes:
+            skewed = known.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
+            self.processes[process.identity] = skewed
+            try:
+                missed += [] if skewed.apply(self.skew, install=bool(self.faults)) else [process.pid]
+            except Unsupported as error:
+                if process.identity in known and not _only_supervises(process, processes):
+                    self._leave_out(str(error))
+        return missed
+
+    def _leave_out(self, why: str) -> None:
+        if not self._why_left_out:
+            self._on_unsupported(why)
+        self._why_left_out = why
+
+    def _in_force(self) -> str:
+        """The fault that sets the rate; empty if there is none."""
+        return next((fault for fault in reversed(self.faults) if self.faults[fault]["change"] != "jump"), "")
+
+    @contextlib.contextmanager
+    def _changing(self) -> Generator[None, None, None]:
+        """Bring the errors up to date before a change of the faults, and the skew after it."""
+        now, old = time.time_ns(), self.skew
+        if fault := self._in_force():
+            self._errors_ns[fault] += old.lead_at(now) - old.lead
+        yield
+        lead = sum(self._errors_ns.values())
+        rate = self.faults[self._in_force()].get("rate", 0.0) if self._in_force() else 1.0
+        self.skew = vdso.Skew(now, lead, rate, old.kept + max(0, old.lead_at(now) - lead))
+
+
+def _why_unsupported(processes: Sequence[linux.Process], wall_only: bool) -> str:
+    """Why the clocks of these processes cannot be skewed; empty if they can (rule 4)."""
+    for process in processes:
+        try:
+            vdso.SkewedProcess(process.identity, wall_only).check()
+        except Unsupported as error:
+            if not _only_supervises(process, processes):
+                return str(error)
+    return "a shell script reads the time through programs that exit at once" if _is_script(processes) else ""
+
+
+def _only_supervises(process: linux.Process, processes: Sequence[linux.Process]) -> bool:
+    with contextlib.suppress(OSError):
+        return any(other.parent == process.pid for other in processes) and timed_waits.only_supervises(process.pid)
+    return False
+
+
+def _is_script(processes: Sequence[linux.Process]) -> bool:
+    """Whether the server has run for two seconds, and only shells have lasted for one."""
+    now_s, tick_s = time.clock_gettime(time.CLOCK_BOOTTIME), 1 / os.sysconf("SC_CLK_TCK")
+    ages_s = {process.pid: now_s - process.started * tick_s for process in processes}
+    lasting = {linux.program_name(pid) for pid, age_s in ages_s.items() if age_s > 1}
+    return max(ages_s.values(), default=0) > 2 and lasting <= SCRIPT_PROGRAMS
+
+
+def check_change(change: dict[str, Any], mode: str) -> None:
+    """Raises Refused."""
+    bounds = {"jump": ("offset_ms", 1, 86_400_000), "skew": ("rate", 0.5, 10), "strobe": ("period_ms", 10, 10_000)}
+    name = change.get("change")
+    if name == "freeze":
+        return
+    if name not in bounds:
+        raise Refused("change: %r is none of jump, skew, strobe, freeze" % (name,))
+    field, low, high = bounds[name]
+    value = change.get(field)
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        raise Refused("a %s of the clock needs %s, a number" % (name, field))
+    if name == "jump" and value < 0 and mode == "wall":
+        value = -value
+    if not low <= value <= high:
+        hint = "; a monotonic clock cannot go backwards" if name == "jump" and value < 0 else ""
+        raise Refused("%s: %g is not from %g to %g%s" % (field, value, low, high, hint))
+
+
+# ---- reading the clock back ----------------------------------------------------------------------------------------
+
+
+class Reading(NamedTuple):
+    """What the server's clocks read between two true instants, all in nanoseconds."""
+
+    before: int
+    after: int
+    wall: int
+    monotonic: int
+
+
+_PROBE = """
+import json, sys, time
+print("ready", flush=True)
+for line in sys.stdin:
+    print(json.dumps({"wall_ns": time.time_ns(), "monotonic_ns": time.monotonic_ns()}), flush=True)
+"""
+
+
+def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[Reading]]:
+    """Two readings by a process of our own with the clocks of this one.  Yields seconds to wait.
+
+    Raises ProcessLookupError if that one is gone.
+    """
+    process = subprocess.Popen(
+        [sys.executable, "-S", "-E", "-c", _PROBE],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+    )
+    assert process.stdin is not None
+    assert process.stdout is not None
+    readings: list[Reading] = []
+    try:
+        until = time.monotonic() + DEADLINES.scaled(5)
+        yield from _read_line(process.stdout.fileno(), until)
+        vdso.copy(skewed, linux.read_process(process.pid).identity)  # the first copy is slow
+        for gap in (0.0, gap_s):
+            yield gap
+            before = time.time_ns()
+            vdso.copy(skewed, linux.read_process(process.pid).identity)
+            process.stdin.write(b"\n")
+            process.stdin.flush()
+            reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
+            readings.append(Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+    except ProcessLookupError:
+        raise
+    except (OSError, ValueError) as error:
+        raise Refused("the clock's probe failed: %s" % error) from None
+    finally:
+        process.kill()
+        process.wait()
+        process.stdin.close()
+        process.stdout.close()
+    return readings
+
+
+def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
+    text = b""
+    while not text.endswith(b"\n"):
+        if select.select([descriptor], [], [], 0)[0]:
+            chunk = os.read(descriptor, 4096)
+            if not chunk:
+                raise OSError("it ended")
+            text += chunk
+        elif time.monotonic() > until:
+            raise OSError("it did not answer")
+        else:
+            yield 0.001
+    return text
+
+
+def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> dict[str, Any]:
+    """The evidence of two readings.  Raises Refused when they do not show the skew that is in force.
+
+    A strobing clock leaps between two readings, so it is checked by how far it is behind: by a period at most.
+    """
+    first, second = readings
+    true_gap = (second.before + second.after - first.before - first.after) / 2
+    rate = (second.wall - first.wall) / true_gap
+    speedup = max(1.0, clock.skew.rate)  # how much of the clock's time passes during a reading
+    lead = second.wall - (second.before + second.after) // 2
+    error_ns = speedup * (first.after - first.before + second.after - second.before) / 2 + 1e6 * speedup
+    evidence = {
+        "backend": "vdso",
+        "by": source,
+        "lead_ms": round(lead / 1e6, 3),
+        "lead_error_ms": round((second.after - second.before) / 2e6 + 0.001, 3),
+        "rate": round(rate, 4),
+        "rate_error": round(error_ns / true_gap, 4),
+        "monotonic_rate": round((second.monotonic - first.monotonic) / true_gap, 4),
+    }
+    strobe_ms, expected = clock.strobe_ms(), clock.skew.lead_at((second.before + second.after) // 2)
+    if strobe_ms is not None:
+        behind_ms = (clock.skew.lead - lead) / 1e6
+        if not -error_ns / 1e6 - 20 <= behind_ms <= strobe_ms + error_ns / 1e6 + 100:
+            raise Refused("the strobing clock is %.3f ms behind, more than its period" % behind_ms)
+    else:
+        if abs(lead - expected) > error_ns + 20e6:
+            raise Refused("the clock reads %.3f ms ahead, not %.3f ms" % (lead / 1e6, expected / 1e6))
+        if abs(rate - clock.skew.rate) > error_ns / true_gap + 0.02:
+            raise Refused("the clock runs at the rate %.3f, not %.3f" % (rate, clock.skew.rate))
+    return evidence

@@ -1,0 +1,155 @@
+"""Waits until a given time: which functions make them, and which programs make them where we cannot convert them.
+
+The model.  A program computes a deadline from its skewed clock, and the kernel compares it with the true one.  Under a
+clock that is 20 s ahead, Python's `time.sleep(0.001)` would take 20 s.  So `nemesis.injector.clock.vdso` converts the
+deadline in each function of the C library that takes one.
+
+The rules:
+
+1.  A program can be skewed if it loads musl or glibc 2.27 or later, or is in Go, which waits for lengths of time.
+2.  It cannot if it is seen to give the kernel a deadline by a system call of its own.
+3.  A converted deadline has MARK behind it.  So /proc shows any wait that escapes the conversion later.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import os
+import re
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from onethrone.nemesis.injector.clock.process_memory import AT_BASE, AT_PHDR, Memory
+
+SPURIOUS, IF_ABSTIME, TIMER, SYSCALL, IF_WALL = 0x08, 0x10, 0x20, 0x40, 0x80
+"""Flags of a function: it may wake up for no reason; it has a deadline only if the argument before says TIMER_ABSTIME;
+it sets a timer; it is syscall(2); it turns a monotonic deadline into a length of time by itself."""
+MARK = 0x656E6F31
+ETIMEDOUT, THRD_TIMEDOUT, NEVER = 110, 4, 1
+
+OF_MUSL = {
+    "clock_nanosleep": (2 | IF_ABSTIME, 0),
+    "syscall": (SYSCALL, 0),
+    **dict.fromkeys(("timerfd_settime", "timer_settime"), (2 | IF_ABSTIME | TIMER, NEVER)),
+    **dict.fromkeys(("mq_timedsend", "mq_timedreceive"), (4, -1)),
+}
+"""By function: the index of its deadline with its flags, and its result on a timeout.  musl's locks need no entry,
+because it turns their deadlines into lengths of time."""
+OF_GLIBC = {
+    **OF_MUSL,
+    "pthread_cond_timedwait": (2 | SPURIOUS, ETIMEDOUT),
+    "pthread_cond_clockwait": (3 | SPURIOUS, ETIMEDOUT),
+    "pthread_mutex_timedlock": (1, ETIMEDOUT),
+    "pthread_mutex_clocklock": (2, ETIMEDOUT),
+    **dict.fromkeys(("pthread_rwlock_timedrdlock", "pthread_rwlock_timedwrlock"), (1, ETIMEDOUT)),
+    **dict.fromkeys(("pthread_rwlock_clockrdlock", "pthread_rwlock_clockwrlock"), (2, ETIMEDOUT)),
+    "pthread_timedjoin_np": (2, ETIMEDOUT),
+    "pthread_clockjoin_np": (3, ETIMEDOUT),
+    "sem_timedwait": (1, -1),
+    "sem_clockwait": (2, -1),
+    "cnd_timedwait": (2 | SPURIOUS, THRD_TIMEDOUT),
+    "mtx_timedlock": (1, THRD_TIMEDOUT),
+}
+OF_GLIBC_BEFORE_2_30 = {**OF_GLIBC, "pthread_cond_timedwait": (2 | SPURIOUS | IF_WALL, ETIMEDOUT)}
+
+GO_MAGIC = b"\xff Go buildinf:"
+_C_LIBRARY = re.compile(r"/(libc|libpthread|librt|(ld-|libc\.)musl-x86_64)(-[\d.]+)?\.so[^/]*$")
+_FUTEX, _RESTART, _CLOCK_NANOSLEEP, _FUTEX_OPS_UNTIL = 202, 219, 230, (6, 9, 11, 13)
+_WAITS_FOR_CHILDREN = (61, 128, 130, 247)
+"""wait4, rt_sigtimedwait, rt_sigsuspend and waitid."""
+
+
+class Wait(NamedTuple):
+    """A thread that waits in the kernel for a deadline that was not converted.  `caller` is its program counter."""
+
+    thread: int
+    deadline_ns: int
+    caller: int
+
+    @property
+    def is_on_wall_clock(self) -> bool:
+        return self.deadline_ns >= 10**18
+
+
+def c_libraries(memory: Memory) -> dict[str, int]:
+    """By path, where each part of the C library begins."""
+    return {path: start for path, start in memory.objects.items() if _C_LIBRARY.search(path)}
+
+
+def functions(memory: Memory) -> dict[int, tuple[int, int]]:
+    """By address, the entry of each function that takes a deadline.  Raises ProcessLookupError while they load."""
+    entries = {}
+    for path, start in c_libraries(memory).items():
+        table = OF_GLIBC_BEFORE_2_30 if _is_glibc_before(30, path) else OF_GLIBC
+        table = OF_MUSL if re.search(r"musl[^/]*$|/libc\.so$", path) else table
+        entries.update({one.address: table[one.name] for one in memory.functions(start) if one.name in table})
+    if not entries and not _is_go(memory):
+        raise ProcessLookupError(memory.pid)
+    return entries
+
+
+def why_unsupported(memory: Memory, wall_only: bool) -> str:
+    """Rules 1 and 2, as the rest of a sentence about the program; empty if it can be skewed."""
+    is_go = _is_go(memory)
+    if not is_go and not memory.auxiliary(AT_BASE):
+        return "is linked statically, so its timed waits would not follow a skewed clock"
+    if any(_is_glibc_before(27, path) for path in c_libraries(memory)):
+        return "uses a glibc older than 2.27, whose timed waits may not follow a skewed clock"
+    waits = [wait for wait in unconverted(memory) if wait.is_on_wall_clock or not wall_only]
+    is_direct = any(not _C_LIBRARY.search(memory.path_at(wait.caller)) for wait in waits)
+    if is_direct or (is_go and _has_absolute_timer(memory.pid)):
+        return "gives its deadlines to the kernel directly, so they would not follow a skewed clock"
+    return ""
+
+
+def only_supervises(pid: int) -> bool:
+    """Whether the process only waits for signals and children, as `tini` does."""
+    return all(call and call[0] in _WAITS_FOR_CHILDREN for call in system_calls(pid).values())
+
+
+def system_calls(pid: int) -> dict[int, list[int]]:
+    """By thread, the call that it sleeps in: its number, six arguments, the stack and the caller.  Else empty."""
+    calls = {}
+    for thread in os.listdir("/proc/%d/task" % pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            with open("/proc/%d/task/%s/syscall" % (pid, thread), encoding="ascii") as file:
+                words = file.read().split()
+            calls[int(thread)] = [int(word, 0) for word in words] if len(words) == 9 else []
+    return calls
+
+
+def unconverted(memory: Memory) -> Iterator[Wait]:
+    """Rule 3.  After a pause, a wait goes on as restart_syscall, with its old arguments."""
+    for thread, call in system_calls(memory.pid).items():
+        if call and call[0] in (_FUTEX, _RESTART) and call[2] & 0x7F in _FUTEX_OPS_UNTIL:
+            address = call[4]
+        elif call and call[0] == _CLOCK_NANOSLEEP and call[1] < 8 and call[2] & 1:
+            address = call[3]
+        else:
+            continue
+        with contextlib.suppress(ProcessLookupError):  # it has no deadline
+            seconds, nanoseconds, mark = struct.unpack("<3Q", memory.read(address, 24))
+            if mark != MARK and 0 < seconds <= 1 << 32 and nanoseconds < 10**9:
+                yield Wait(thread, seconds * 10**9 + nanoseconds, call[-1])
+
+
+def _is_glibc_before(minor: int, path: str) -> bool:
+    """Until 2.33, the version is in the name of each file."""
+    version = re.search(r"-2\.(\d+)\.so", path)
+    return version is not None and int(version[1]) < minor
+
+
+def _has_absolute_timer(pid: int) -> bool:
+    for path in glob.glob("/proc/%d/fdinfo/*" % pid):
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            if re.search(rb"settime flags: 0[13]", file.read()):
+                return True
+    return False
+
+
+def _is_go(memory: Memory) -> bool:
+    program = memory.objects.get(memory.path_at(memory.auxiliary(AT_PHDR)))
+    places = memory.static_data(program) if program else ()
+    return any(GO_MAGIC in memory.read(place.start, len(place)) for place in places)

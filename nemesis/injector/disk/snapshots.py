@@ -1,0 +1,109 @@
+"""A file's content at one instant, held in memory for a power cut to put back (`nemesis.injector.disk.unsynced`).
+
+Holes are not read, zeros are not stored, and a block that has not changed is shared with the snapshot before.
+
+Example: etcd allocates 64 MB for its log, and writes 5,000 bytes.  The snapshot has that size, and one block.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from onethrone.nemesis.injector.errors import Refused
+
+BLOCK_BYTES = 64 << 10
+_ZEROS = bytes(BLOCK_BYTES)
+
+
+class Snapshot(NamedTuple):
+    """A file of `size` bytes.  From `start` on it had `blocks`, by offset, and zeros between them."""
+
+    size: int
+    start: int
+    blocks: dict[int, bytes]
+    doubt: str = ""
+    """Why putting it back may leave unsynced data; empty if it cannot."""
+
+    @classmethod
+    def unknown(cls, doubt: str) -> Snapshot:
+        """Putting this back changes nothing."""
+        return cls(sys.maxsize, sys.maxsize, {}, doubt)
+
+    @property
+    def is_whole(self) -> bool:
+        return not self.start
+
+    def next(self, descriptor: int, blocks_max: int) -> Snapshot | None:
+        """The file as it is now; None if it has more blocks than that."""
+        size = os.fstat(descriptor).st_size
+        offsets = _used_blocks(descriptor, 0, size)
+        return Snapshot(size, 0, self._read(descriptor, offsets, size)) if len(offsets) <= blocks_max else None
+
+    def next_tail(self, descriptor: int) -> Snapshot:
+        """The file as it is now, from its last block on.  That is enough to undo an append."""
+        size = os.fstat(descriptor).st_size
+        last = _used_blocks(descriptor, max(self.blocks, default=0), size)[-1:]
+        return Snapshot(size, min(last, default=size), self._read(descriptor, last, size))
+
+    def next_range(self, descriptor: int, start: int, end: int) -> Snapshot:
+        """This whole snapshot, with one part as it is now."""
+        end, blocks = min(end, os.fstat(descriptor).st_size), dict(self.blocks)
+        for offset, new in self._read(descriptor, _used_blocks(descriptor, start, end), end, zeros=True).items():
+            old, first = blocks.get(offset, b"").ljust(len(new), b"\0"), max(0, start - offset)
+            blocks[offset] = old[:first] + new[first:] + old[len(new) :]
+        return self._replace(size=max(self.size, end), blocks=blocks)
+
+    def _read(self, descriptor: int, offsets: list[int], size: int, zeros: bool = False) -> dict[int, bytes]:
+        blocks = {}
+        for offset in offsets:
+            old, new = self.blocks.get(offset, b""), os.pread(descriptor, min(BLOCK_BYTES, size - offset), offset)
+            if zeros or new != _ZEROS:
+                blocks[offset] = old if old == new else new
+        return blocks
+
+    def differs(self, descriptor: int) -> bool:
+        """Whether `put_back` would change the file."""
+        return self._has_other_size(descriptor) or any(self._changes(descriptor))
+
+    def put_back(self, descriptor: int) -> int:
+        """Undo what the file got since.  Returns the number of bytes that it lost.  Raises OSError and Refused."""
+        lost = 0
+        for offset, old, new in self._changes(descriptor):
+            difference = int.from_bytes(old, "little") ^ int.from_bytes(new, "little")
+            lost += len(old) - difference.to_bytes(len(old), "little").count(0)
+            if offset < self.size and os.pwrite(descriptor, old, offset) != len(old):
+                raise Refused("a file of the server's data could not be set back")
+        if self._has_other_size(descriptor):
+            os.ftruncate(descriptor, self.size)
+        return lost
+
+    def _has_other_size(self, descriptor: int) -> bool:
+        size = os.fstat(descriptor).st_size
+        return size > self.size or (size < self.size and self.is_whole)
+
+    def _changes(self, descriptor: int) -> Iterator[tuple[int, bytes, bytes]]:
+        """The offset, the old and the new content of each block that has changed."""
+        for block in sorted({*self.blocks, *_used_blocks(descriptor, self.start, os.fstat(descriptor).st_size)}):
+            offset = max(block, self.start)
+            new = os.pread(descriptor, block + BLOCK_BYTES - offset, offset)
+            old = self.blocks.get(offset, b"").ljust(len(new), b"\0")
+            if new != old:
+                yield offset, old, new
+
+
+def _used_blocks(descriptor: int, start: int, end: int) -> list[int]:
+    """The offsets of the blocks that have more than a hole between `start` and `end`."""
+    offsets: list[int] = []
+    try:
+        while start < end and (start := os.lseek(descriptor, start, os.SEEK_DATA)) < end:
+            hole = max(start + 1, min(end, os.lseek(descriptor, start, os.SEEK_HOLE)))
+            offsets += range(start - start % BLOCK_BYTES, hole, BLOCK_BYTES)
+            start = offsets[-1] + BLOCK_BYTES
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # the rest is a hole
+            raise
+    return offsets

@@ -1,0 +1,272 @@
+"""The supervisor of syncs: a process that lets each sync of a server go on, holds it, or fails it.
+
+The model.  At each start, the server passes through a wrapper that traps its syncs and sends us the listener
+(`nemesis.injector.disk.seccomp`).  The injector starts one supervisor for a server, and sends it the faults
+(`nemesis.injector.disk.syncs`).
+
+    injector --control--> supervisor <--door-- wrapper, which then becomes the server
+             <--spares---            <--listeners-- the syncs of the server and of all its descendants
+
+The rules:
+
+1.  A sync is held for the sum of the delays that were in force when it came.  A fault that ends takes its part back at
+    once.  So a delay that is longer than its fault is a hang.
+2.  A sync fails with EIO at once, if a fault says so when it comes.  One that is held never fails: its server may be
+    paused by then, and would learn of the error long after the fault.
+3.  Without the injector, all faults end.  The supervisor goes on until the last process with a filter is gone.
+4.  A copy of each listener waits in the socket `spares`.  If the supervisor dies, syncs therefore wait instead of
+    failing, until the injector has killed the server.
+5.  No signal makes a trapped call fail (`nemesis.injector.disk.restarts`).
+
+A request and its answer are one JSON object each, with the same `id`:
+
+    {"do": "begin", "fault": "f1", "delay_ms": 200}     {"filters": 1}          or "fails": true
+    {"do": "end", "fault": "f1"}                        `Tally.evidence`
+    {"do": "held"}                                      {"threads": [4711]}
+    {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, note what is synced
+    {"do": "sync-data"}                                 {}                      all of it counts as synced
+    {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
+
+Unasked, the supervisor sends {"doubt": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import json
+import os
+import resource
+import select
+import signal
+import socket
+import struct
+import sys
+import time
+from typing import Any, Callable, NamedTuple
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.container import Layers, is_inside
+from onethrone.nemesis.injector.disk import durable_calls, restarts, seccomp
+from onethrone.nemesis.injector.disk.data_files import DataDirectory
+from onethrone.nemesis.injector.disk.seccomp import Call
+from onethrone.nemesis.injector.disk.unsynced import TICK_S, UnsyncedWrites
+
+SYNCS = ("fsync", "fdatasync", "msync", "sync", "syncfs", "sync_file_range")
+MESSAGE_BYTES = 1 << 17
+"""Maximum length of a request or an answer."""
+TRAPS: dict[str, seccomp.Condition] = {**dict.fromkeys(SYNCS), **restarts.TRAPS}
+"""What is trapped for every server with a supervisor."""
+_MS_SYNC, _RANGE_WAITS = 4, 1 | 4
+
+
+def waits_for_disk(call: Call) -> bool:
+    """Whether the call is a sync.  Two of them can also start the writing and return at once."""
+    if call.name == "msync":
+        return bool(call.args[2] & _MS_SYNC)
+    if call.name == "sync_file_range":
+        return bool(call.args[3] & _RANGE_WAITS)
+    return call.name in SYNCS
+
+
+class Tally:
+    """A fault in force, and what it has done so far."""
+
+    def __init__(self, delay_s: float, fails: bool) -> None:
+        self.delay_s, self.fails = delay_s, fails
+        self.syncs = 0
+        self._served = 0
+        """The syncs that waited for all of their delay."""
+        self._served_s = self._longest_s = 0.0
+
+    def note_wait(self, held_s: float, in_full: bool) -> None:
+        self._longest_s = max(self._longest_s, held_s)
+        if in_full:
+            self._served += 1
+            self._served_s += held_s
+
+    def evidence(self) -> dict[str, Any]:
+        """The number of `syncs` that it met.  Of a delay also the `longest_ms`, and the `mean_ms` of full waits."""
+        evidence: dict[str, Any] = {"syncs": self.syncs}
+        if self.delay_s and self.syncs:
+            evidence["longest_ms"] = round(self._longest_s * 1000, 1)
+        if self._served:
+            evidence["mean_ms"] = round(self._served_s / self._served * 1000, 1)
+        return evidence
+
+
+class Held(NamedTuple):
+    """A sync that waits, and the faults that hold it."""
+
+    call: Call
+    since: float
+    faults: list[Tally]
+
+    @property
+    def due(self) -> float:
+        return self.since + sum(fault.delay_s for fault in self.faults)
+
+
+class Supervisor:
+    """Serves the listeners of one server."""
+
+    def __init__(self, control: socket.socket, door: socket.socket, spares: socket.socket) -> None:
+        self._traps = dict(TRAPS)
+        self._tracer = restarts.Tracer(self._traps, self._report_doubt)
+        self._writes: UnsyncedWrites | None = None
+        self.requests: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
+            "begin": self._begin,
+            "end": lambda request: self._end(request["fault"]),
+            "held": lambda request: {"threads": list(self._held)},
+            "follow": self._follow,
+        }
+        self._control, self._door, self._spares = control, door, spares
+        self._injector: int | None = os.getppid()
+        self._faults: dict[str, Tally] = {}
+        self._held: dict[int, Held] = {}
+        """By thread."""
+        self._listeners: dict[int, seccomp.Listener] = {}
+        self._poll = select.poll()
+        for descriptor in (control.fileno(), door.fileno(), self._tracer.descriptor):
+            self._poll.register(descriptor, select.POLLIN)
+
+    def serve(self) -> None:
+        """Returns when the injector and all processes with a filter are gone."""
+        tick_at = time.monotonic() + TICK_S
+        while self._injector is not None or self._listeners:
+            if self._writes is not None and time.monotonic() >= tick_at:
+                self._writes.tick()
+                tick_at = time.monotonic() + TICK_S
+            for descriptor, events in self._poll.poll(1000 * self._release_due()):
+                if descriptor in self._listeners:
+                    self._on_listener(descriptor, events)
+                elif descriptor == self._tracer.descriptor:
+                    self._tracer.serve()
+                elif descriptor == self._door.fileno():
+                    self._on_wrapper()
+                else:
+                    self._on_request()
+
+    # ---- syncs ----
+
+    def _on_listener(self, descriptor: int, events: int) -> None:
+        if events & select.POLLHUP:
+            for held in [held for held in self._held.values() if held.call.listener == descriptor]:
+                self._forget(held, in_full=False)
+            self._poll.unregister(descriptor)
+            del self._listeners[descriptor]
+            os.close(descriptor)
+        elif events & select.POLLIN and (call := self._listeners[descriptor].receive()):
+            self._on_call(call)
+
+    def _on_call(self, call: Call) -> None:
+        delays = [fault for fault in self._faults.values() if fault.delay_s]
+        failing = [fault for fault in self._faults.values() if fault.fails and call.name != "sync"]  # it has no errors
+        if failing and waits_for_disk(call) and call.pid not in self._held:
+            for fault in failing:
+                fault.syncs += 1
+            seccomp.answer(call, errno.EIO)
+        elif not (delays and waits_for_disk(call)):
+            self._answer(call)
+        elif call.pid in self._held:  # a signal has restarted it
+            self._held[call.pid] = self._held[call.pid]._replace(call=call)
+        else:
+            self._held[call.pid] = Held(call, time.monotonic(), delays)
+            for fault in delays:
+                fault.syncs += 1
+
+    def _release_due(self) -> float:
+        """Answer the syncs that have waited long enough.  Returns the seconds until we should look again."""
+        for held in [held for held in self._held.values() if held.due <= time.monotonic()]:
+            self._forget(held, in_full=True)
+            self._answer(held.call)
+        return min([TICK_S, *(max(0.0, held.due - time.monotonic()) for held in self._held.values())])
+
+    def _forget(self, held: Held, in_full: bool) -> None:
+        del self._held[held.call.pid]
+        for fault in held.faults:
+            fault.note_wait(time.monotonic() - held.since, in_full)
+
+    def _answer(self, call: Call) -> None:
+        if call.name in restarts.TRAPS:
+            self._tracer.observe(call)
+        elif self._writes is not None:
+            durable_calls.observe(self._writes, call)
+        seccomp.answer(call)
+
+    # ---- the wrapper and the injector ----
+
+    def _on_wrapper(self) -> None:
+        """Take the listener of a new start.  Anybody can send to the door, so the sender must be our wrapper."""
+        text, ancillary, _, address = self._door.recvmsg(256, socket.CMSG_SPACE(12) + socket.CMSG_SPACE(4))
+        fields = {kind: struct.unpack("%di" % (len(data) // 4), data) for _, kind, data in ancillary}
+        descriptors = fields.get(socket.SCM_RIGHTS, ())
+        if not self._is_ours(fields[socket.SCM_CREDENTIALS][0]):
+            for descriptor in descriptors:
+                os.close(descriptor)
+            return
+        if not descriptors:
+            sys.exit("the server's syncs cannot be trapped: %s" % text.decode())
+        if not restarts.IS_POSSIBLE:
+            self._report_doubt("calls can be restarted only on x86-64", lasts=True)
+        if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
+            self._writes.commit()
+        self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])
+        self._poll.register(descriptors[0], select.POLLIN)
+        with contextlib.suppress(OSError):  # the injector or the wrapper was killed
+            socket.send_fds(self._spares, [b"."], descriptors)
+            self._door.sendto(b".", address)
+
+    def _report_doubt(self, why: str, lasts: bool) -> None:
+        message = {"doubt": why, "lasts": lasts, "at": time.monotonic()}
+        with contextlib.suppress(OSError):  # the injector is gone, or has enough of them to read
+            self._control.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
+
+    def _is_ours(self, pid: int) -> bool:
+        if is_inside(pid):
+            return False
+        with contextlib.suppress(ProcessLookupError):
+            while pid != self._injector:
+                pid = linux.read_process(pid).parent
+        return pid == self._injector
+
+    def _on_request(self) -> None:
+        with contextlib.suppress(ConnectionError):
+            if message := self._control.recv(MESSAGE_BYTES):
+                request = json.loads(message)
+                self._control.send(json.dumps({"id": request["id"], **self.requests[request["do"]](request)}).encode())
+                return
+        self._poll.unregister(self._control)
+        self._injector = None
+        for fault_id in list(self._faults):
+            self._end(fault_id)
+
+    def _follow(self, request: dict[str, Any]) -> dict[str, Any]:
+        layers = Layers(*request["data"]["layers"]) if "layers" in (request["data"] or ()) else None
+        self._writes = writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]), layers)
+        self._traps.update(durable_calls.TRAPS)
+        self.requests.update({"sync-data": lambda _: writes.settle(), "lose": lambda _: writes.lose()})
+        return writes.settle()
+
+    def _begin(self, request: dict[str, Any]) -> dict[str, Any]:
+        self._faults[request["fault"]] = Tally(request.get("delay_ms", 0) / 1000, request.get("fails", False))
+        return {"filters": len(self._listeners)}
+
+    def _end(self, fault_id: str) -> dict[str, Any]:
+        fault = self._faults.pop(fault_id, None)
+        if fault is None:
+            return {}
+        for held in self._held.values():
+            if fault in held.faults:
+                held.faults.remove(fault)
+                fault.note_wait(time.monotonic() - held.since, in_full=False)
+        self._release_due()
+        return fault.evidence()
+
+
+def main() -> None:
+    """The arguments are the descriptors of the three sockets."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    Supervisor(*(socket.socket(fileno=int(argument)) for argument in sys.argv[1:])).serve()

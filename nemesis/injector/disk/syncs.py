@@ -1,0 +1,167 @@
+"""A server's syncs, as the injector sees them: it starts their supervisor, and sends it requests.
+
+`nemesis.injector.disk.sync_supervisor` has the model.  A server gets a supervisor if its definition has `syncs`:
+
+    "syncs": {"wrap_at": 0}     the place in `argv` for the wrapper: after any program of ours, before the real server
+
+With `"snapshots": true` in it, the supervisor also notes what a power cut would take from the server's `data`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import itertools
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Generator, Iterable
+from typing import Any
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.disk import durable_calls, seccomp
+from onethrone.nemesis.injector.disk.sync_supervisor import MESSAGE_BYTES, TRAPS
+from onethrone.nemesis.injector.errors import Refused
+
+ANSWER_S = 10.0
+"""Maximum seconds for the supervisor to answer a request."""
+DOUBT_S = 1.0
+"""Maximum seconds from an EINTR that we caused to an exit that we take the blame for."""
+_EINTR = re.compile(r"EINTR|interrupted|(errno|os error)\W{0,3}4\b", re.IGNORECASE)
+
+_SUPERVISOR = """# onethrone: supervisor of syncs
+import os, sys
+sys.path.insert(0, os.environ["ONETHRONE_CODE"])
+from onethrone.nemesis.injector.disk.sync_supervisor import main
+main()
+"""
+"""The archive's path is in the environment, so that the supervisor survives a `pkill -f` of the injector's archive."""
+
+
+class Syncs:
+    """Starts the supervisor, in a session of its own.  Raises OSError.
+
+    `run_folder` holds the server's data.  `faults` are in force from the start: by id, the fields of their `begin`.
+    """
+
+    def __init__(self, run_folder: str, definition: dict[str, Any], faults: dict[str, dict[str, Any]]) -> None:
+        self.has_snapshots = bool(definition["syncs"].get("snapshots"))
+        self._door = "onethrone-syncs-" + os.urandom(8).hex()
+        self._ids = itertools.count()
+        self._answers: dict[int, dict[str, Any]] = {}
+        self._doubts: dict[bool, dict[str, Any]] = {}
+        """The supervisor's latest doubt that lasts, and its latest other one."""
+        self._control, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._spares, spares = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with control, spares, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
+            door.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            door.bind("\0" + self._door)
+            descriptors = [sock.fileno() for sock in (control, door, spares)]
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-c", _SUPERVISOR, *map(str, descriptors)],
+                env={**os.environ, "ONETHRONE_CODE": __file__.rsplit("/", __name__.count(".") + 1)[0]},
+                stdin=subprocess.DEVNULL,
+                pass_fds=descriptors,
+                start_new_session=True,
+            )
+        if self.has_snapshots:  # the supervisor reads this before it lets the first wrapper go on
+            follow = {"id": next(self._ids), "do": "follow", "folder": run_folder, "data": definition.get("data")}
+            self._control.send(json.dumps(follow).encode())
+        for fault, change in faults.items():
+            self._control.send(json.dumps({"id": next(self._ids), "do": "begin", "fault": fault, **change}).encode())
+        self._control.setblocking(False)
+        self._spares.setblocking(False)
+
+    def wrapped(self, definition: dict[str, Any]) -> list[str]:
+        """The command for the server's next start.  This drops the spare listeners of its earlier starts."""
+        with contextlib.suppress(BlockingIOError):
+            while self._spares.recv(1):
+                pass
+        argv, at = definition["argv"], definition["syncs"]["wrap_at"]
+        traps = {**TRAPS, **(durable_calls.TRAPS if self.has_snapshots else {})}
+        return [*argv[:at], *seccomp.wrapper(self._door, traps), *argv[at:]]
+
+    def exit_code(self) -> int | None:
+        """None while the supervisor runs."""
+        return self._process.poll()
+
+    def ask(self, do: str, **fields: Any) -> Generator[float, None, dict[str, Any]]:
+        """Send the supervisor a request, and return its answer.  Raises Refused."""
+        request_id, until = next(self._ids), time.monotonic() + DEADLINES.scaled(ANSWER_S)
+        try:
+            self._control.send(json.dumps({"id": request_id, "do": do, **fields}).encode())
+            while request_id not in self._answers:
+                if not self._receive():
+                    if time.monotonic() > until:
+                        raise Refused("the supervisor of the server's syncs does not answer")
+                    yield 0.001
+        except (OSError, ValueError):
+            raise Refused("the supervisor of the server's syncs is gone") from None
+        return self._answers.pop(request_id)
+
+    def _receive(self) -> bool:
+        """Returns whether a message was waiting.  Raises OSError and ValueError if the supervisor is gone."""
+        try:
+            message = json.loads(self._control.recv(MESSAGE_BYTES))
+        except BlockingIOError:
+            return False
+        if "doubt" in message:
+            self._doubts[message["lasts"]] = message
+        else:
+            self._answers[message.pop("id")] = message
+        return True
+
+    def blame(self, last_lines: list[str]) -> str:
+        """Why our filter may have caused the exit that the server has just made; empty if nothing suggests that."""
+        with contextlib.suppress(OSError, ValueError):
+            while self._receive():
+                pass
+        doubts, self._doubts = self._doubts, {}
+        for lasts, doubt in doubts.items():
+            if any(map(_EINTR.search, last_lines)) or (not lasts and time.monotonic() - doubt["at"] < DOUBT_S):
+                return str(doubt["doubt"])
+        return ""
+
+    def close(self) -> None:
+        """End the supervisor, once the server's processes are gone."""
+        self._process.kill()
+        self._process.wait()
+        self._control.close()
+        self._spares.close()
+
+
+def check(definition: dict[str, Any]) -> None:
+    """Raises Refused if a server's definition has an invalid `syncs`."""
+    trapped = definition.get("syncs", {"wrap_at": 0})
+    if not isinstance(trapped, dict) or trapped.get("wrap_at") not in range(len(definition["argv"]) + 1):
+        raise Refused("server: syncs: has to be an object with wrap_at, a place in argv")
+
+
+def stop_beside(held: Iterable[int], pids: Iterable[int]) -> None:
+    """Send SIGSTOP to each thread of those processes in which a thread is `held`.
+
+    The kernel may give a process's SIGSTOP to the held thread, and then the others run on until the sync returns.
+    """
+    for pid in pids:
+        threads = set(linux.thread_states(pid))
+        for thread in threads if threads.intersection(held) else ():
+            seccomp.signal_thread(pid, thread, signal.SIGSTOP)
+
+
+def untrapped_ways(pids: Iterable[int]) -> list[str]:
+    """The ways in which these processes can sync without a call that we trap, judging by their open files."""
+    ways = set()
+    for link in (link for pid in pids for link in glob.glob("/proc/%d/fd/*" % pid)):
+        with contextlib.suppress(OSError, IndexError), open(link.replace("/fd/", "/fdinfo/"), "rb") as info:
+            flags = int(info.read().split(b"flags:")[1].split()[0], 8)
+            if os.readlink(link) == "anon_inode:[io_uring]":
+                ways.add("io_uring")
+            elif flags & os.O_DSYNC and flags & os.O_ACCMODE != os.O_RDONLY:
+                ways.add("O_SYNC" if flags & os.O_SYNC == os.O_SYNC else "O_DSYNC")
+    return sorted(ways)

@@ -1,0 +1,444 @@
+"""What a server has written and not synced, and its loss in a power cut.
+
+The model is ext4 with its defaults.  After a power cut, each page of a file is as it was at its last sync, or newer:
+the kernel writes when it likes.  Names and truncations go through a journal, so they are all as they were at one
+instant, its last commit.  To keep more than was synced is always right, and to keep less never is.
+
+At each sync we take a `Snapshot` of the file.  Before a rename or a truncation we take a `_Checkpoint`: what a commit
+would leave at that instant.  After the server is killed, `lose` puts back the oldest state that ext4 could leave.
+
+1.  A file is as it was at its last sync, however it was written.  One that was never synced is empty, or has zeros in
+    the space that it allocated.  A write that is older than WRITEBACK_S stays.
+2.  The journal commits with any sync, and after COMMIT_S.  A later rename or truncation is undone, with every change
+    of names that followed it.
+3.  A file that replaces another has its content once that rename is committed (`auto_da_alloc` in ext4(5)).
+4.  Snapshots have a `_Budget` of time, and one of memory.  Beyond them a file loses only what was appended.
+5.  A file loses nothing if it was opened for synchronous writes.
+6.  A container's files are followed in its writable layer.  One that comes from the image counts as synced when we
+    first see it there.
+7.  The evidence names each file that may have `kept` unsynced data because of such a limit, and says why.
+8.  After a way of syncing that we cannot follow, nothing is lost, and the evidence says why.
+
+Example: a server writes and syncs "vote.tmp", renames it to "vote", and does not sync the folder.  A cut 2 s later
+leaves the old "vote", and the new one as "vote.tmp".
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import time
+import weakref
+from collections.abc import Iterator
+from typing import Any, Callable, NamedTuple
+
+from onethrone.nemesis.injector.container import Layers
+from onethrone.nemesis.injector.disk.data_files import (
+    CHUNK_BYTES,
+    NAMED_MAX,
+    DataDirectory,
+    Listing,
+    chunks,
+    files_in,
+    opened,
+    set_attributes,
+)
+from onethrone.nemesis.injector.disk.snapshots import BLOCK_BYTES, Snapshot
+from onethrone.nemesis.injector.errors import Refused
+
+WRITEBACK_S = 30.0
+"""Seconds after which Linux writes a file without being asked (`vm.dirty_expire_centisecs`)."""
+COMMIT_S = 5.0
+"""Seconds after which ext4 commits its journal without being asked."""
+TICK_S = 1.0
+"""Seconds between two calls of `tick`, and at least between two checkpoints."""
+FILES_MAX = 2000
+"""Maximum number of files that are followed.  Each takes a descriptor and a snapshot."""
+FILE_BYTES_MAX, BYTES_MAX = 128 << 20, 256 << 20
+"""Maximum content, without holes, in the snapshot of one file, and in those of all."""
+CPU_SHARE, BURST_S = 0.05, 0.1
+"""A budget's share of one core, and the maximum seconds of CPU time that it can save up."""
+COARSE_S = 0.02
+"""Maximum seconds by which the time of a file is early."""
+
+TOO_COSTLY = "it is too large to copy at each sync"
+
+
+class _Budget:
+    """A token bucket of CPU time.  The server waits while we work, and must not be slowed into an accusation."""
+
+    def __init__(self) -> None:
+        self._empty_until = 0.0
+
+    @property
+    def has_time(self) -> bool:
+        return time.monotonic() >= self._empty_until
+
+    @contextlib.contextmanager
+    def spending(self) -> Iterator[None]:
+        since, used_s = max(self._empty_until, time.monotonic() - BURST_S / CPU_SHARE), time.thread_time()
+        yield
+        self._empty_until = since + (time.thread_time() - used_s) / CPU_SHARE
+
+
+class _File:
+    """A file that we follow.  Its descriptor keeps the kernel from giving its inode to a new file."""
+
+    def __init__(self, path: str) -> None:
+        self.descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        weakref.finalize(self, os.close, self.descriptor)  # a checkpoint may need a file that was deleted
+        os.posix_fadvise(self.descriptor, 0, 0, os.POSIX_FADV_RANDOM)  # to ext4, a hole that was read ahead is no hole
+        self.snapshot = Snapshot(0, 0, {})
+        self.synchronous = self.synchronous_after_sync = False
+        self.copies, self.tails = _Budget(), _Budget()
+        self.writeback_at = time.monotonic() + WRITEBACK_S
+        self.clean_mtime_ns: int | None = None
+        """Its time at the snapshot, until we see that it was written since."""
+
+    @property
+    def status(self) -> os.stat_result:
+        return os.fstat(self.descriptor)
+
+    @property
+    def durable(self) -> Snapshot:
+        """What a power cut leaves of it."""
+        status = self.status
+        if self.synchronous:
+            return Snapshot.unknown("it was opened for synchronous or direct writes, so all its writes count as synced")
+        if status.st_nlink > 1:  # that may be in a folder that is not the run's
+            return Snapshot.unknown("it has a second name")
+        if self.snapshot.is_whole and status.st_size < self.snapshot.size:  # such as after an allocation that failed
+            return Snapshot.unknown("it is shorter than we expected")
+        return self.snapshot
+
+
+class _Checkpoint(NamedTuple):
+    """The data directory as a commit of the journal would leave it."""
+
+    at: float
+    listing: Listing
+    files: dict[str, tuple[_File, Snapshot]]
+    links: dict[str, str]
+
+    def can_restore(self, file: _File) -> bool:
+        return all(snapshot.is_whole for own, snapshot in self.files.values() if own is file)
+
+
+class UnsyncedWrites:
+    """Follows the syncs of one server, through all its starts.  Paths may lead through /proc/PID/fd.
+
+    The methods that record a call of the server raise OSError and Refused.
+    """
+
+    def __init__(self, directory: Callable[[], DataDirectory], layers: Layers | None = None) -> None:
+        """`directory` is called at each use, so that it can refuse a folder that has become a link."""
+        self._directory, self._layers = directory, layers
+        self._files: dict[tuple[int, int], _File] = {}
+        self._folders: dict[tuple[int, int], str] = {}
+        """Both by device and inode.  The names of folders are those of the last listing."""
+        self._blocks = 0
+        """The number of blocks in the snapshots of `_files`."""
+        self._opening: set[str] = set()
+        """The paths that the server has begun to open for synchronous writes.  They may not exist yet."""
+        self._checkpoints: list[_Checkpoint] = []
+        """Those since the last commit, oldest first."""
+        self._kept_rename: tuple[float, str] | None = None
+        """The time and the name of the last rename since then that we cannot undo."""
+        self._listings = _Budget()
+        self._all_synced_at = 0.0
+        self.unmodeled = ""
+        """Why we do not know what is synced; empty if we do."""
+
+    # ---- the server's calls, each just before the kernel executes it ----
+
+    def commit(self) -> None:
+        """All names and truncations so far are durable."""
+        self._checkpoints, self._kept_rename = [], None
+
+    def sync(self, path: str, part: tuple[int, int] | None = None, doubt: str = "") -> None:
+        """The server syncs this folder, this file, or the `part` of it between two offsets."""
+        self.commit()
+        file = self._file(path)
+        if file is None:
+            return
+        file.synchronous |= file.synchronous_after_sync
+        if part and file.snapshot.is_whole and file.copies.has_time:
+            length = part[1] - part[0]
+            if length < file.status.st_size and len(file.snapshot.blocks) + length // BLOCK_BYTES < self._room(file):
+                with file.copies.spending():
+                    self._store(file, file.snapshot.next_range(file.descriptor, *part))
+                return
+        self._copy(file, doubt)
+
+    def sync_all(self) -> None:
+        """All that is in the data directory counts as synced."""
+        self.commit()
+        self._all_synced_at = time.time()
+        self._survey()  # one that a rename hides from this is older than `_all_synced_at` when we find it
+        for file in self._files.values():
+            self._copy(file)
+
+    def write_synchronously(self, path: str, after_sync: bool = False) -> bool:
+        """The file loses nothing from now on, or from its next sync on.  Returns whether it exists."""
+        file = self._file(path)
+        if file is not None:
+            file.synchronous_after_sync = True
+            file.synchronous |= not after_sync
+        return file is not None
+
+    def open_synchronously(self, path: str) -> None:
+        """The server opens this path for synchronous writes."""
+        self.find_opened()
+        if len(self._opening) >= FILES_MAX:
+            raise Refused("it could not open more than %d files" % FILES_MAX)
+        self._opening.add(path)
+
+    def find_opened(self) -> None:
+        """Call this before a file gets another name."""
+        self._opening = {path for path in self._opening if not self.write_synchronously(path)}
+
+    def rename(self, source: str, target: str) -> None:
+        """The server renames a file or a folder."""
+        self.find_opened()
+        file, replaces = self._file(source), os.path.lexists(target)
+        # For a new file that was never synced, the worst is an empty one under its final name.
+        is_covered = bool(file and not replaces and not file.snapshot.blocks) or self._checkpoint()
+        names = [name for name in map(self._name, (source, target)) if name]
+        if not is_covered or len(names) < 2 or self._is_of_image(os.path.join(self._directory().path, names[0])):
+            self._checkpoints = []
+            self._kept_rename = (time.time(), names[-1]) if names else self._kept_rename
+        if file is not None and replaces:
+            self._copy(file)
+
+    def allocate(self, path: str, size: int) -> None:
+        """The server makes this file at least this long."""
+        file = self._file(path)
+        if file is not None and size > max(file.status.st_size, file.snapshot.size):
+            file.snapshot = file.snapshot._replace(size=size)
+
+    def discard(self, path: str) -> None:
+        """The server truncates this file, or punches a hole.  The call may fail, so we copy the result later."""
+        file = self._files.get(_key(os.stat(self._below(path))))
+        if file is not None and file.snapshot.size:
+            self._checkpoint()
+            self._checkpoints = [checkpoint for checkpoint in self._checkpoints if checkpoint.can_restore(file)]
+            self._store(file, Snapshot.unknown("it was truncated, and not synced since"))
+
+    # ---- the supervisor's requests ----
+
+    def settle(self) -> dict[str, Any]:
+        """Like `sync_all`, but a failure only makes the server's syncs `unmodeled`."""
+        with self._giving_up():
+            self.sync_all()
+        return {}
+
+    def tick(self) -> None:
+        """Do what the kernel does without being asked, and make up for the snapshots that we lack."""
+        self._expire()
+        self._prune()
+        if self.unmodeled or not self._listings.has_time:
+            return
+        with self._giving_up(), self._listings.spending():
+            files, now = self._survey().files, time.monotonic()
+            for file in sorted((file for file, _ in files.values()), key=lambda file: file.writeback_at):
+                if file.clean_mtime_ns not in (None, file.status.st_mtime_ns):
+                    file.clean_mtime_ns, file.writeback_at = None, now + WRITEBACK_S - TICK_S
+                if time.monotonic() - now < TICK_S * CPU_SHARE:
+                    self._catch_up(file)
+
+    def lose(self) -> dict[str, Any]:
+        """Cut the power, while no process of the server runs.  Returns the evidence, or else the `error`."""
+        with self._giving_up():
+            self.find_opened()
+            self._expire()
+            root, now = self._directory().path, self._survey()
+        if self.unmodeled:
+            return {"unmodeled": self.unmodeled}
+        state = self._checkpoints[0] if self._checkpoints else now
+        kept = self._kept(state)
+        try:
+            lost = _restore(root, state, now)
+        except (OSError, Refused) as error:
+            return {"error": str(error)}
+        self._files, self._opening, self._blocks = {}, set(), 0
+        self.settle()
+        names = sorted((name for name in lost if lost[name]), key=lambda name: (-lost[name], name))
+        evidence = {"lost_bytes": sum(lost.values()), "lost_files": len(names), "files": names[:NAMED_MAX]}
+        return {**evidence, "kept": kept} if kept else evidence
+
+    def _kept(self, state: _Checkpoint) -> dict[str, str]:
+        since = max(self._all_synced_at - COARSE_S, time.time() - WRITEBACK_S)
+        kept = {name: own.doubt for name, (file, own) in state.files.items() if file.status.st_mtime > since}
+        if self._kept_rename and time.time() - self._kept_rename[0] < COMMIT_S:
+            kept[self._kept_rename[1]] = "its rename cannot be undone"
+        return {name: kept[name] for name in sorted(filter(kept.get, kept))[:NAMED_MAX]}
+
+    @contextlib.contextmanager
+    def _giving_up(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, Refused) as error:
+            self.unmodeled = self.unmodeled or str(error)
+
+    # ---- snapshots ----
+
+    def _copy(self, file: _File, doubt: str = "") -> None:
+        status, snapshot = file.status, None
+        file.clean_mtime_ns, file.writeback_at = status.st_mtime_ns, time.monotonic() + WRITEBACK_S
+        if file.synchronous:
+            return
+        if file.copies.has_time or status.st_size <= BLOCK_BYTES:
+            with file.copies.spending() if file.copies.has_time else contextlib.nullcontext():
+                snapshot = file.snapshot.next(file.descriptor, self._room(file))
+        if snapshot is None and file.tails.has_time:  # on tmpfs, the search through 64 MB of allocated space takes 5 ms
+            with file.tails.spending():
+                snapshot = file.snapshot.next_tail(file.descriptor)
+        snapshot = snapshot or Snapshot(status.st_size, status.st_size, {})
+        self._store(file, snapshot._replace(doubt=doubt if snapshot.is_whole else TOO_COSTLY))
+
+    def _catch_up(self, file: _File) -> None:
+        if time.monotonic() >= file.writeback_at:  # whatever its time says: a write to a mapping may not change that
+            self._copy(file)
+        elif not file.snapshot.is_whole and (file.clean_mtime_ns is not None or file.snapshot.doubt != TOO_COSTLY):
+            self._copy(file, file.snapshot.doubt)
+
+    def _room(self, file: _File) -> int:
+        """The maximum number of blocks in its next snapshot."""
+        free = BYTES_MAX // BLOCK_BYTES - self._blocks + len(file.snapshot.blocks)
+        return min(free, FILE_BYTES_MAX // BLOCK_BYTES)
+
+    def _store(self, file: _File, snapshot: Snapshot) -> None:
+        self._blocks += len(snapshot.blocks) - len(file.snapshot.blocks)
+        file.snapshot = snapshot
+
+    # ---- checkpoints ----
+
+    def _checkpoint(self) -> bool:
+        """Take one if it is due.  Returns whether there is any."""
+        if self._listings.has_time and not (self._checkpoints and time.time() - self._checkpoints[-1].at < TICK_S):
+            with self._listings.spending():
+                first = self._survey()
+                for file, snapshot in first.files.values():
+                    if not snapshot.is_whole and snapshot.doubt != TOO_COSTLY:
+                        self._copy(file, file.snapshot.doubt)
+                second = self._survey()
+            # Other threads still run, so one listing may show no single instant.
+            if not _moved(first, second) and second.files.keys() == files_in(second.listing).keys():
+                self._checkpoints.append(second)
+        return bool(self._checkpoints)
+
+    def _expire(self) -> None:
+        """Drop the checkpoints that a commit has passed.  A synchronous write commits, too."""
+        written = [file.status.st_ctime + COARSE_S for file in self._files.values() if file.synchronous]
+        committed_at = max([time.time() - COMMIT_S, *written])
+        self._checkpoints = [checkpoint for checkpoint in self._checkpoints if checkpoint.at > committed_at]
+
+    def _survey(self) -> _Checkpoint:
+        """List the data directory, and follow each of its files."""
+        directory = self._directory()
+        state = _Checkpoint(time.time(), directory.listing(), {}, {})
+        self._folders = {_key(os.stat(directory.path)): ""} if state.listing else {}
+        for name, status in state.listing.items():
+            path = os.path.join(directory.path, name)
+            if stat.S_ISDIR(status.st_mode):
+                self._folders[_key(status)] = name
+            elif stat.S_ISLNK(status.st_mode):
+                with contextlib.suppress(FileNotFoundError):
+                    state.links[name] = os.readlink(path)
+            elif file := self._files.get(_key(status)) or self._file(path):
+                state.files[name] = file, file.durable
+        return state
+
+    def _name(self, path: str) -> str:
+        """The path's name in the data directory; empty if it is no data, or its folder is new to us."""
+        with contextlib.suppress(OSError, KeyError):
+            folder, base = os.path.split(path.rstrip("/"))
+            name = os.path.join(self._folders[_key(os.stat(self._below(folder)))], base)
+            return "" if self._directory().has_installed(name) else name
+        return ""
+
+    # ---- files ----
+
+    def _is_of_image(self, path: str) -> bool:
+        return self._layers is not None and self._layers.is_of_image(path)
+
+    def _below(self, path: str) -> str:
+        if self._layers is not None and os.stat(path).st_dev != os.stat(self._directory().path).st_dev:
+            return self._layers.below(path)
+        return path
+
+    def _file(self, path: str) -> _File | None:
+        """None if there is no regular file at this path."""
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            path = self._below(path)
+            status = os.stat(path)
+            if stat.S_ISREG(status.st_mode):
+                return self._files.get(_key(status)) or self._follow(path)
+        return None
+
+    def _follow(self, path: str) -> _File:
+        if len(self._files) >= FILES_MAX:
+            self._prune()
+        if len(self._files) >= FILES_MAX:
+            raise Refused("it has more than %d files" % FILES_MAX)
+        file = _File(path)
+        status = file.status
+        if self._is_of_image(path):
+            file.snapshot = Snapshot.unknown("it comes from the image, and was not synced since")
+        elif status.st_size and status.st_mtime < max(self._all_synced_at, time.time() - WRITEBACK_S):
+            file.snapshot = Snapshot.unknown("it was moved here, and not synced since")
+        return self._files.setdefault(_key(status), file)
+
+    def _prune(self) -> None:
+        """Release the files that were deleted, so that their space is free again."""
+        self._files = {key: file for key, file in self._files.items() if file.status.st_nlink}
+        self._blocks = sum(len(file.snapshot.blocks) for file in self._files.values())
+
+
+def _key(status: os.stat_result) -> tuple[int, int]:
+    return status.st_dev, status.st_ino
+
+
+def _moved(one: _Checkpoint, other: _Checkpoint) -> list[str]:
+    """The names that stand for different things in the two, each folder before its entries."""
+
+    def entry(state: _Checkpoint, name: str) -> object:
+        return state.files[name][0] if name in state.files else state.links.get(name, name in state.listing)
+
+    return sorted(name for name in {*one.listing, *other.listing} if entry(one, name) != entry(other, name))
+
+
+def _restore(root: str, state: _Checkpoint, now: _Checkpoint) -> dict[str, int]:
+    """Take the data directory from `now` back to `state`.  Returns the lost bytes by name."""
+    moved = _moved(state, now)
+    lost = {name: now.listing[name].st_size for name in moved if name in now.files}
+    for path in (os.path.join(root, name) for name in reversed(moved) if name in now.listing):
+        if not stat.S_ISDIR(os.lstat(path).st_mode):
+            os.unlink(path)
+        elif not os.listdir(path):  # a socket or a log of the run may be left
+            os.rmdir(path)
+    for name in filter(state.listing.get, moved):
+        _recreate(os.path.join(root, name), state, name)
+    for name, (file, snapshot) in state.files.items():
+        path = os.path.join(root, name)
+        if os.lstat(path).st_nlink == 1 and snapshot.differs(file.descriptor):  # a program that runs cannot be opened
+            with opened(path, os.O_RDWR) as descriptor:
+                lost[name] = max(lost.get(name, 0), snapshot.put_back(descriptor))
+    return lost
+
+
+def _recreate(path: str, state: _Checkpoint, name: str) -> None:
+    if os.path.lexists(path):  # an overlay's mark for a deleted file of the image
+        os.unlink(path)
+    if name in state.links:
+        os.symlink(state.links[name], path)
+    elif name in state.files:
+        file = state.files[name][0]
+        with open(path, "xb") as copy:
+            for offset in chunks(file.descriptor, copy.truncate(file.status.st_size)):
+                copy.seek(offset)
+                copy.write(os.pread(file.descriptor, CHUNK_BYTES, offset))
+    else:
+        os.mkdir(path)
+    set_attributes(path, state.listing[name])

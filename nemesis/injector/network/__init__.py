@@ -1,0 +1,1 @@
+"""Faults of a host's network: its packets, its address, and the names that it resolves."""

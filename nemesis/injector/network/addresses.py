@@ -1,0 +1,170 @@
+"""The address of a lab's host, which a fault may change, as that of a pod changes.
+
+The model.  A host begins with its *home* address.  The controller's requests and the server's definition always name
+hosts by that one, however often they have moved.  Every host has a copy of the run's address book, which says where
+each one is now.  The firewall (`nemesis.injector.network.net`), the resolver and the server's command follow the book.
+
+The rules:
+
+1.  A lab derives a host's MAC from its home address, and the MAC never changes.
+2.  At each start, the server gets the current address wherever its command, its environment or its files have an
+    earlier one of this host.  A pod gets its address from the downward API in the same way.
+3.  Before a host moves, the alias of its device gets the home address.  So `restore` needs no state, and works after
+    any death.
+4.  A host announces its address by ARP.  Otherwise its peers would keep sending to the host that had it before.
+
+Example:
+
+    >>> replace_addresses("--listen=10.42.0.1:2380,10.42.0.10:2380", ["10.42.0.1"], "10.42.0.51")
+    '--listen=10.42.0.51:2380,10.42.0.10:2380'
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import json
+import os
+import re
+import socket
+import stat
+import struct
+from collections.abc import Iterable
+from typing import Any
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.errors import Refused
+
+DEVICE, PREFIX_BITS = "eth0", 24
+MARK = "onethrone: was "
+FILE_MAX_BYTES = 1 << 20
+"""A larger file is no configuration."""
+
+_ALIAS = "/sys/class/net/%s/ifalias" % DEVICE
+_ARP = 0x0806
+
+
+def mac_of(home: str) -> str:
+    """The MAC of the lab's host with this home address."""
+    return ":".join("%02x" % byte for byte in b"\x02\x00" + socket.inet_aton(home))
+
+
+def address_pattern(addresses: Iterable[str]) -> str:
+    """A regular expression for any of these addresses, but for no part of a longer one."""
+    return r"(?<![\d.])(?:%s)(?!\.?\d)" % "|".join(map(re.escape, addresses))
+
+
+def replace_addresses(text: str, old: Iterable[str], new: str) -> str:
+    return re.sub(address_pattern(old), new, text)
+
+
+def check_book(book: object) -> dict[str, str]:
+    """The book of a request: by the home address of each host that has moved, where it is now.  Raises Refused."""
+    try:
+        if isinstance(book, dict):
+            return {str(ipaddress.IPv4Address(home)): str(ipaddress.IPv4Address(now)) for home, now in book.items()}
+    except ValueError:
+        pass
+    raise Refused('"book" has to be an object: home address -> current address')
+
+
+def check_home(home: object) -> None:
+    """Raises Refused unless the lab has given this host that address.  Peers would match a wrong MAC otherwise."""
+    if not isinstance(home, str) or _read("/sys/class/net/%s/address" % DEVICE).strip() != mac_of(home):
+        raise Refused("%s is not the address that its lab gave it; after a killed run, use `onethrone heal`" % (home,))
+
+
+class OwnAddress:
+    """This host's address, and the ones that it had."""
+
+    def __init__(self) -> None:
+        self.current = ""
+        """Empty until the host first moves."""
+        self.files: list[str] = []
+        """The server's files that may have its address."""
+        self._earlier: set[str] = set()
+
+    def move(self, home: str, address: str) -> None:
+        """Give up the current address for this one, and read that back.  Raises Refused and OSError."""
+        linux.run("ip", "link", "set", DEVICE, "alias", MARK + home)
+        self._earlier.add(self.current or home)
+        _assign(address)
+        self.current = address
+
+    def announce(self) -> None:
+        """Announce the current address to the peers by ARP (rule 4).  Raises OSError."""
+        if self.current:
+            _announce(self.current)
+
+    def follow(self, definition: dict[str, Any]) -> dict[str, Any]:
+        """Rule 2: rewrites the server's files, and returns its definition.  Raises OSError."""
+        if not self.current:
+            return definition
+        for path in self.files:
+            with contextlib.suppress(FileNotFoundError):
+                if stat.S_ISREG(os.lstat(path).st_mode) and os.path.getsize(path) <= FILE_MAX_BYTES:
+                    text = _read(path)
+                    _rewrite(path, text if "\0" in text else replace_addresses(text, self._earlier, self.current))
+        followed: dict[str, Any] = _replaced(definition, self._earlier, self.current)
+        return followed
+
+
+def _replaced(value: Any, old: Iterable[str], new: str) -> Any:
+    if isinstance(value, dict):
+        return {key: _replaced(item, old, new) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_replaced(item, old, new) for item in value]
+    return replace_addresses(value, old, new) if isinstance(value, str) else value
+
+
+def restore() -> list[str]:
+    """Give the host its home address back, if it has moved.  Returns what was undone.  Raises Refused and OSError."""
+    alias = _read(_ALIAS).strip() if os.path.exists(_ALIAS) else ""
+    if not alias.startswith(MARK):
+        return []
+    _assign(alias[len(MARK) :])
+    linux.run("ip", "link", "set", DEVICE, "alias", "")
+    return ["address of %s" % DEVICE]
+
+
+def why_not_restored() -> str:
+    """Calls `restore`.  Returns why it failed; empty if it succeeded."""
+    try:
+        restore()
+    except (Refused, OSError) as error:
+        return "the host does not have its first address back (%s)" % error
+    return ""
+
+
+def _assign(address: str) -> None:
+    """Make this the device's only address in its network."""
+    network = "%s/%d" % (address, PREFIX_BITS)
+    linux.run("ip", "-4", "address", "flush", "dev", DEVICE, "to", network)
+    linux.run("ip", "address", "add", network, "dev", DEVICE)
+    devices = json.loads(linux.run("ip", "-json", "-4", "address", "show", "dev", DEVICE, "to", network))
+    actual = [entry["local"] for device in devices for entry in device.get("addr_info", ()) if entry]
+    if actual != [address]:
+        raise Refused("%s has the addresses %s, not %s" % (DEVICE, actual, address))
+    _announce(address)
+
+
+def _announce(address: str) -> None:
+    """Broadcast an ARP announcement (RFC 5227, section 2.3)."""
+    with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as sock:
+        sock.bind((DEVICE, 0))
+        mac, packed = sock.getsockname()[4], socket.inet_aton(address)
+        request = struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1) + mac + packed + bytes(6) + packed
+        sock.sendto(request, (DEVICE, _ARP, 0, 0, b"\xff" * 6))
+
+
+def _read(path: str) -> str:
+    with open(path, "rb") as file:
+        return file.read().decode("latin-1")
+
+
+def _rewrite(path: str, text: str) -> None:
+    """In place, so that it keeps its owner and its mode."""
+    if text != _read(path):
+        with open(path, "r+b") as file:
+            file.write(text.encode("latin-1"))
+            file.truncate()

@@ -1,0 +1,1 @@
+"""The server's processes: how they are started, watched, signaled and upgraded."""

@@ -1,0 +1,237 @@
+"""Every output of a campaign says which system failed and how, and no figure mixes two systems."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import shutil
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+
+from onethrone.checker.summary import LongestTimes
+from onethrone.checker.vocabulary import RAFT
+from onethrone.harness.campaign.analysis.failure_details import kept
+from onethrone.harness.campaign.analysis.results import read as read_results
+from onethrone.harness.campaign.analysis.totals import read_totals
+from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.journal import CampaignJournal
+from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
+from onethrone.harness.campaign.planning.plan import PLAN, Target, read
+from tests.support.campaign_folders import counted_campaign, failing
+from tests.support.outputs import command, texts
+from tests.support.paths import HISTORIES
+
+TARGETS = tuple(
+    Target(name=name, system=system, servers=(3,))
+    for name, system in (("etcd", "etcd"), ("old", "pysyncobj"), ("new", "pysyncobj"))
+)
+
+
+def held(system: str, *election_ms: float) -> JobOutcome:
+    times = Histogram()
+    for ms in election_ms:
+        times.record(ms)
+    covered = Coverage({"kill": {"leader": 1}}, victims={"kill": {"leader": 1}}, elections={"kill": times})
+    return JobOutcome(valid=1, system=system, words=RAFT, coverage=covered)
+
+
+def broke(*codes: str, version: str = "0.3.14", seed: int = 7) -> JobOutcome:
+    return msgspec.structs.replace(failing(*codes, system="pysyncobj", seed=seed), system=f"pysyncobj {version}")
+
+
+def summary_of(folder: Path) -> dict[str, Any]:
+    report.write(folder)
+    fields: dict[str, Any] = json.loads((folder / "summary.json").read_bytes())
+    return fields
+
+
+@pytest.fixture
+def night(tmp_path: Path) -> Path:
+    return counted_campaign(
+        tmp_path / "night" / "1",
+        TARGETS,
+        ("etcd", held("etcd 3.4.23", *6 * [1000.0])),
+        ("old", broke("epoch-decreased")),
+        ("new", held("pysyncobj 0.3.16", 100.0)),
+        ("old", broke("epoch-decreased", "two-leaders", "lost-write", seed=9)),
+        ("old", held("pysyncobj 0.3.14")),
+    )
+
+
+def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_damage(
+    night: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    headline = "Invalid: pysyncobj 0.3.14 failed in 2 of 3 runs. Committed values were lost in 1 of them."
+    summary = summary_of(night)
+    outputs = {
+        "json": summary["summary"],
+        "page": texts('<span id="verdict">.*?</span>', (night / "report.html").read_text())[0],
+        "terminal": command(capsys, "check", night)[1],
+        "markdown": markdown.markdown(read_results(night)).removeprefix("## "),
+        "junit": next(ET.parse(night / "junit.xml").iter("failure")).attrib["message"],
+        "webhook": webhook.body(night, "end")["summary"],
+    }
+    assert {name: text[: len(headline)] for name, text in outputs.items()} == dict.fromkeys(outputs, headline)
+    assert [(row["system"], row["verdict"], row["invalid"], row["runs"]) for row in summary["by_system"]] == [
+        ("pysyncobj 0.3.14", "invalid", 2, 3),
+        ("etcd 3.4.23", "valid", 0, 1),
+        ("pysyncobj 0.3.16", "valid", 0, 1),
+    ]
+
+
+def test_election_times_are_those_of_one_system_and_a_median_needs_samples(night: Path) -> None:
+    summary = summary_of(night)
+    assert [row["without_leader"] and row["without_leader"]["max_ms"] for row in summary["by_system"]] == [
+        None, 1000, 100
+    ]  # fmt: skip
+    elections = (night / "report.html").read_text().partition('id="elections"')[2].partition("<details")[0]
+    assert texts("<tr>.*?</tr>", elections.replace("</t", " </t"))[1:] == [
+        "etcd 3.4.23 6 1.00 s 1.00 s",
+        "pysyncobj 0.3.16 1 – 100 ms",
+    ]
+
+
+def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(night: Path) -> None:
+    report.write(night)
+    (text,) = texts("<body>.*</body>", (night / "report.html").read_text())
+    assert "0 terms had a leader" in text
+    assert [word for word in ("LOOKING", "simulat", "canary", "self-test", "not yet") if word in text] == []
+
+
+@pytest.mark.parametrize(
+    ("runs", "failures"),
+    [
+        ([("epoch-decreased", "two-leaders"), ("two-leaders",)], [("critical", 2)]),
+        ([("epoch-decreased",), ("two-leaders",), ("epoch-decreased", "two-leaders")], [("critical", 3)]),
+        ([("no-leader",), ("no-leader",), ("two-leaders",)], [("critical", 1), ("medium", 2)]),
+        ([("double-vote", "lost-write"), ("leader-behind", "lost-write")], [("critical", 1), ("critical", 1)]),
+    ],
+)
+def test_violations_that_come_in_the_same_runs_are_one_failure_and_others_are_not(
+    tmp_path: Path, runs: list[tuple[str, ...]], failures: list[tuple[str, int]]
+) -> None:
+    night = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", broke(*codes)) for codes in runs))
+    assert [(each["severity"], each["runs"]) for each in summary_of(night)["failures"]] == failures
+
+
+def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None:
+    runs = [("old", broke("lost-write")), ("new", broke("lost-write", version="0.3.15")), ("new", held("pysyncobj"))]
+    failures = summary_of(counted_campaign(tmp_path / "n", TARGETS[1:], *runs))["failures"]
+    assert [(each["name"], each["rates"][0]["failed"], each["rates"][0]["runs"]) for each in failures] == [
+        ("pysyncobj 0.3.14", 1, 1),
+        ("pysyncobj 0.3.15", 1, 2),
+    ]
+
+
+@pytest.mark.parametrize("complete", [True, False])
+def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_path: Path, complete: bool) -> None:
+    outcome, small = broke("two-leaders"), "failures/g1/small"
+    outcome.failures[0].folder = "runs/h00001"
+    night = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
+    attempt = night / small / "runs" / "a" / "1"
+    attempt.mkdir(parents=True)
+    shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", attempt / "history.jsonl")
+    for file in (attempt / "schedule.json", night / small / "search.json"):
+        file.touch()
+    assert "stopped before it was shrunk" in summary_of(night)["failures"][0]["follow_up"]
+    case = {"promise": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
+    result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "cases": [case]}
+    with contextlib.closing(CampaignJournal(night)) as journal:
+        journal.write("count", id="g1-shrink", said=result | {"complete": complete})
+    (failure,) = summary_of(night)["failures"]
+    commands = [step["command"] for step in failure["next_steps"]]
+    assert (failure["follow_up"], failure["smallest"]) == ("Shrunk.", f"{small}/runs/a/1")
+    assert f"onethrone run --schedule {night}/failures/g1" in commands
+    assert (f"onethrone campaign --resume {night} --for 1h" in commands) is not complete
+
+
+@pytest.mark.parametrize("with_client", [True, False])
+def test_a_valid_campaign_says_what_held_and_what_was_not_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], with_client: bool
+) -> None:
+    runs = [held("etcd 3.4.23"), held("etcd 3.4.23")]
+    runs[0].checked = {"unique-leader": 1, "stepping-down": 1} | ({"durability": 1} if with_client else {})
+    runs[1].checked = {"unique-leader": 1}
+    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    report.write(night)
+    page = (night / "report.html").read_text()
+    for output in (page, command(capsys, "check", night)[1], markdown.markdown(read_results(night))):
+        assert "stepping-down (tested in 1 of 2 runs)." in output
+        assert re.search("promises epochs, votes.*never put to the test", output)
+        assert ("Lost writes were not checked for etcd 3.4.23." in output) is not with_client
+    assert 'id="time"' not in page
+
+
+def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
+    runs = [JobOutcome(valid=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
+    runs[0].folder, runs[1].folder = "runs/h00001/h00001/1Z", "runs/h00002/h00002/1Z"
+    night = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
+    for name in ("h00001", "h00002"):
+        (night / "runs" / name / name / "1Z").mkdir(parents=True)
+    report.write(night)
+    links = re.findall(r'<a href="runs/(\w+)/[^"]*"><bdi>([\d.]+) s', (night / "report.html").read_text())
+    assert links == [("h00001", "3.00"), ("h00002", "4.00")]
+
+
+def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(
+    night: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", broke("epoch-decreased")))
+    code, out, _ = command(capsys, "compare", night, later)
+    assert code == 2
+    assert out.startswith("Unknown whether it got worse: pysyncobj 0.3.14 still fails, in its only run.")
+    assert (out.count("only the earlier campaign injected kill"), out.count("0 of 0")) == (1, 0)
+
+
+def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_not(
+    night: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    links = []
+    for run in (night / "runs" / "h00001", night.parent):
+        shutil.copy(HISTORIES / "good-run.jsonl", run / "history.jsonl")
+        command(capsys, "report", run)
+        links.append(re.findall('href="([^"]*)">Its campaign', (run / "report.html").read_text()))
+    assert links == [["../../report.html"], []]
+
+
+def test_the_status_has_a_line_for_each_system(night: Path) -> None:
+    assert terminal.status(read(night / PLAN), read_totals(night)).splitlines() == [
+        "etcd 3.4.23: 1 valid",
+        "pysyncobj 0.3.16: 1 valid",
+        "pysyncobj 0.3.14: 1 valid, 2 invalid",
+    ]
+
+
+def test_a_journal_cannot_lead_the_report_out_of_its_campaign(night: Path) -> None:
+    (night / "away").symlink_to(night.parent)
+    folders = ["runs/h00001", "..", "away", str(night / "runs"), "runs/gone", "\0"]
+    assert [kept(night, folder) for folder in folders] == ["runs/h00001", "", "", "", "", ""]
+
+
+def test_a_comparison_is_by_system_and_says_where_its_page_is(
+    night: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    later = counted_campaign(
+        tmp_path / "night" / "2",
+        TARGETS,
+        ("etcd", held("etcd 3.5.0", *6 * [1000.0])),
+        ("old", broke("epoch-decreased")),
+        ("old", held("pysyncobj 0.3.14")),
+        ("new", broke("epoch-decreased", version="0.3.16")),
+    )
+    code, out, _ = command(capsys, "compare", night, later)
+    assert (code, out.splitlines()[0]) == (1, "Worse: 1 new failure in pysyncobj 0.3.16.")
+    page = Path(out.splitlines()[-1])
+    assert page == later / "compared" / "night-1" / "report.html"
+    table = page.read_text().partition("<tbody>")[2].partition("</tbody>")[0]
+    assert texts('<th scope="row">.*?</th>', table) == [
+        "pysyncobj 0.3.16",
+        "pysyncobj 0.3.14",
+        "etcd 3.4.23 → etcd 3.5.0",
+    ]

@@ -1,0 +1,269 @@
+"""One object decides what a campaign came to, and every output of the campaign says the same."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
+from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
+from onethrone.harness.campaign.jobs.outcome import save as save_outcome
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outputs.report import write as write_report
+from onethrone.harness.campaign.planning import host_check
+from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, HostsSection, Target, load
+from onethrone.harness.plan.options import EnsemblePlan
+from tests.support.campaign_folders import make_job
+from tests.support.outputs import VALID, assert_pages_show, command
+
+Entries = list[tuple[str, dict[str, Any]]]
+
+ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)))
+"""A plan of one worker, which `make_job` runs at."""
+BEGUN: Entries = [("session", {"pid": 1, "length_s": 9, "kinds": {}})]
+
+
+def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
+    result = Totals()
+    for at, (what, about) in enumerate(entries, 1):
+        result.feed({"at": float(at), "what": what, **about})
+    return result
+
+
+def counted(job: Job, **runs: Any) -> Entries:
+    return [("plan", {"job": msgspec.to_builtins(job)}), ("count", {"id": job.id, "runs": runs})]
+
+
+def over(why: str = TIME_UP) -> Entries:
+    return [("over", {"why": why})]
+
+
+CANARY = counted(make_job(1, canary=True, bug="half-quorum"), invalid=1)
+CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
+PASSED = counted(make_job(2), valid=1)
+CUT = counted(make_job(3), cut=1)
+FAILED_IN_THE_HARNESS = counted(make_job(4), unknown=1, harness=1)
+UNKNOWN = counted(make_job(6), unknown=1)
+BROKEN = counted(make_job(5), invalid=1)
+
+
+def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict:
+    return decide(plan, feed(*BEGUN, *(entry for group in entries for entry in group)))
+
+
+def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_against_nobody() -> None:
+    assert verdict(CANARY, PASSED, CUT, over()).valid is True
+    assert verdict(CANARY, PASSED, UNKNOWN).valid == "unknown"
+    assert "because the harness failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
+    assert verdict(CANARY, PASSED, UNKNOWN, BROKEN).valid is False
+    assert verdict(PASSED).valid == "unknown"  # the canary never flew
+    assert verdict(CANARY).valid == "unknown"  # nothing was run
+    assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
+
+
+def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the_faults() -> None:
+    gentle = counted(make_job(7), valid=1, without_failover=1)
+    unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a bound")
+    assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
+    assert verdict(CANARY, gentle, over()).valid == "unknown"
+    assert verdict(CANARY, gentle, unbounded, over()).doubts == ("in all runs of onethrone, add a bound",)
+    chosen = msgspec.structs.replace(ON_HOSTS, fault_sets={"all": ("delay",)})
+    result = verdict(CANARY, gentle, over(), plan=chosen)
+    assert (result.valid, "no failover was tested" in result.summary.headline) == (True, True)
+    assert "failover" not in verdict(CANARY, gentle, PASSED, over(), plan=chosen).sentence
+
+
+def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
+    limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
+    result = verdict(CANARY, PASSED, limited, over())
+    assert result.sentence.startswith("Valid, but for known limits in 1 run: ")
+    assert "1 run under flap (link) of the leader" in result.systems[0].counts.remarks
+
+
+def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
+    def broke(number: int, promise: str, times: int) -> Entries:
+        failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
+        new = [msgspec.to_builtins(failure)]
+        return counted(make_job(number), invalid=times, new=new, notable=new, groups={failure.signature.key: times})
+
+    result = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
+    assert [group.failure.signature.promise for group in result.groups] == ["epochs", "unique-leader", "convergence"]
+
+
+def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
+    two = msgspec.structs.replace(ON_HOSTS, hosts=HostsSection(ensembles=("lab:3", "n1,n2,n3")))
+    failed = make_job(7)
+    failed.worker = "n1,n2,n3"
+    result = verdict(CANARY, PASSED, over(), plan=two)
+    assert result.valid == "unknown"
+    assert result.doubts == ("the ensemble n1,n2,n3 completed no run",)
+    result = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
+    assert result.valid == "unknown"
+    assert result.doubts[0] == "the ensemble n1,n2,n3 completed no run: 1 try failed in the harness"
+
+
+def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_hosts() -> None:
+    batch = msgspec.structs.replace(make_job(7), id="s00001", kind="simulate", worker="simulator")
+    assert verdict(CANARY, PASSED, counted(batch, valid=49, invalid=1), over()).valid is False
+    assert verdict(CANARY, PASSED, counted(batch, valid=50), over()).valid is True
+    assert verdict(CANARY, counted(batch, valid=50), over()).valid == "unknown"
+    assert verdict(counted(msgspec.structs.replace(batch, canary=True), invalid=3), PASSED, over()).canary_missed
+
+
+def test_a_target_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
+    for other in (Target(name="other"), Target(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
+        result = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, targets=(Target(), other)))
+        assert (result.valid, result.doubts) == ("unknown", ("target 'other' completed no run",))
+
+
+def test_a_canary_that_was_not_found_is_named() -> None:
+    missed = counted(make_job(1, canary=True, bug="half-quorum"), valid=1)
+    result = verdict(missed, PASSED, over())
+    assert "the planted test bug half-quorum was not detected in 1 run" in result.sentence
+
+
+def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
+    planted = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted", expect=VIOLATION)))
+    job = make_job(8, bug="half-quorum")
+    job.target = "planted"
+    result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
+    assert (result.valid, result.exit_code) == (True, 0)
+    assert "As the plan expects, 1 run of onethrone with the planted bug half-quorum failed." in result.sentence
+    assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
+    assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
+    unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
+    assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
+    assert verdict(CANARY, counted(job, invalid=1), BROKEN, over(), plan=planted).valid is False
+
+
+COMPLAINT = ReportedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
+
+ENDINGS: dict[str, tuple[list[Entries], Any]] = {
+    "valid": ([CANARY, PASSED, over()], True),
+    "invalid": ([CANARY, PASSED, BROKEN, over()], False),
+    "a run is unknown": ([CANARY, PASSED, UNKNOWN, over()], "unknown"),
+    "the harness failed": ([CANARY, PASSED, FAILED_IN_THE_HARNESS, over()], "unknown"),
+    "nothing ran": ([over()], "unknown"),
+    "only the canary ran": ([CANARY, over()], "unknown"),
+    "the canary was not found": (
+        [counted(make_job(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
+        "unknown",
+    ),
+    "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
+    "the canary was found at its second try": ([CANARY_FAILED, CANARY, PASSED, over()], True),
+    "interrupted": ([CANARY, PASSED, over("interrupted")], "unknown"),
+    "aborted": ([CANARY, PASSED, CUT, over()], True),
+}
+
+
+ONE_PLACE = "hosts.ensembles = ['lab:3']\n"
+TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
+TWO_SETTINGS = ONE_PLACE + "[[targets]]\nname = 'plain'\n[[targets]]\nname = 'other'\n"
+PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
+EXPECTED = PLANTED + "expect = 'violation'\n"
+WITH_BUG = msgspec.structs.replace(make_job(8, bug="half-quorum"), target="other")
+FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
+
+OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
+    "an expected bug was found": (EXPECTED, FOUND, True, "As the plan expects, 1 run of"),
+    "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
+    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "onethrone failed in 1 of 2 runs"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "half-quorum failed in its only run"),
+    "one of two workers completed no run": (TWO_PLACES, [], "unknown", "lab:5 completed no run"),
+    "a target completed no run": (TWO_SETTINGS, [], "unknown", "'other' completed no run"),
+}
+"""The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
+
+Says = Callable[[Any, list[Entries], str], str]
+
+
+def forged(session: Controller, entries: list[Entries]) -> Totals:
+    """A session in which this happened."""
+    for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
+        session.state.append(what, **about)
+        if what == "count":
+            folder = session.folder / "runs" / about["id"]
+            folder.mkdir()
+            runs = {
+                key.replace("cut", "aborted"): n
+                for key, n in about["runs"].items()
+                if key not in ("harness", "complained")
+            }
+            reported_errors = [COMPLAINT] if "complained" in about["runs"] else []
+            save_outcome(JobOutcome(**runs, reported_errors=reported_errors), folder)
+    session.state.close()
+    write_report(session.folder)
+    return session.state.totals
+
+
+@pytest.fixture
+def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Says:
+    """Runs `onethrone campaign` on a plan, with forged entries.  Returns the sentence that every output has."""
+
+    def says(valid: Any, entries: list[Entries], plan: str) -> str:
+        monkeypatch.setattr(host_check, "check", lambda *_: None)
+        monkeypatch.setattr(Controller, "run", lambda session: forged(session, entries))
+        file = tmp_path / "night.toml"
+        file.write_text(plan, encoding="utf-8")
+        code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
+        folder = (tmp_path / "latest").resolve()
+        verdict = decide(load(file), read_totals(folder))
+        assert (verdict.valid, VALID[verdict.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
+        assert (out.splitlines()[0], out.splitlines()[-1]) == (verdict.sentence, str(folder / "report.html"))
+        assert out.startswith(f"{verdict.word.capitalize()}: ")
+        messages = msgspec.json.decode((folder / "summary.json").read_bytes())
+        assert (messages["valid"], messages["summary"], messages["doubts"]) == (
+            valid,
+            verdict.sentence,
+            list(verdict.doubts),
+        )
+        assert messages["harness_failed"] == verdict.harness_failed
+        assert_pages_show(folder, verdict.word, verdict.sentence, verdict.sentence)
+        suites = ET.parse(folder / "junit.xml").getroot()
+        result = {child.tag for child in next(suites.iter("testcase"))}
+        assert result == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
+        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(verdict.doubts))
+        again, out, _ = command(capsys, "campaign", file, "--results", tmp_path, "--json")
+        printed = msgspec.json.decode(out)
+        assert (again, printed["valid"], printed["summary"]) == (code, valid, verdict.sentence)
+        return verdict.sentence
+
+    return says
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, every_output_says: Says) -> None:
+    entries, valid = ENDINGS[ending]
+    every_output_says(valid, entries, ONE_PLACE)
+
+
+@pytest.mark.parametrize("ending", OF_PLANS)
+def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_output_says: Says) -> None:
+    plan, entries, valid, words = OF_PLANS[ending]
+    assert words in every_output_says(valid, [CANARY, PASSED, entries, over()], plan)
+
+
+@pytest.mark.parametrize("fail", [False, True])
+def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(
+    fail: bool, tmp_path: Path, every_output_says: Says
+) -> None:
+    plan = f"{ONE_PLACE}fail_on_reported_errors = {str(fail).lower()}"
+    with_errors = counted(make_job(9), valid=1, complained=1)
+    sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
+    assert "servers themselves reported errors in 1 run" in sentence.lower()
+    assert sentence.startswith("Invalid: servers" if fail else "Valid: no promise was broken")
+    page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")
+    assert "229 writes out of order" in page
+    assert COMPLAINT.line in page
+    cases = ET.parse(tmp_path / "latest" / "junit.xml").getroot().iter("testcase")
+    assert [case.get("name") for case in cases if case.find("failure") is not None] == (
+        ["the campaign is valid", "onethrone", "h00009: plain, 3 servers, all, seed 9"] if fail else []
+    )

@@ -1,0 +1,219 @@
+"""The evening: a campaign without a plan, the plan that --init writes, the dry run, and what is refused at once."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from onethrone.harness.campaign.analysis.results import read as read_results
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.outputs.markdown import markdown
+from onethrone.harness.campaign.planning import host_check
+from onethrone.harness.campaign.planning.plan import from_document, load
+from onethrone.harness.campaign.state import CampaignState
+from tests.support.outputs import command
+from tests.support.paths import ROOT
+
+Capture = pytest.CaptureFixture[str]
+THING = """
+start = "exec thing"
+patterns = { leads = "leading (?P<epoch>.+)", follows = "following (?P<leader>.+)", no_leader = "looking" }
+claims = { unique-leader = "always" }
+"""
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def dry_run(capsys: Capture, *words: str) -> Any:
+    code, out, err = command(capsys, "campaign", *words, "--dry-run", "--json")
+    assert code == 0, err
+    return json.loads(out)
+
+
+def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
+    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
+    (etcd,) = forecast["targets"]
+    assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
+    assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
+    _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
+    for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
+        assert words in out
+    assert "and many cannot: dns, new-address\n" in out
+    _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run")
+    assert "without step-down: " in out
+    assert "and many cannot" not in out
+    assert {"votes", "stored"} <= etcd["unjudged"].keys() - etcd["judged"]
+    assert not list(Path().iterdir())
+
+
+def test_a_dry_run_names_the_kinds_that_many_hosts_cannot_do(
+    capsys: Capture, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    plan = tmp_path_factory.mktemp("plan") / "plan.toml"
+    plan.write_text('[fault_sets]\nall = ["delay", "disk-full"]\n[[targets]]\nsystem = "etcd"\n')
+    _, out, err = command(capsys, "campaign", str(plan), "--hosts", "a,b,c", "--for", "10m", "--dry-run")
+    assert "and many cannot: disk-full\n" in out, err
+
+
+@pytest.mark.slow
+def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the set `all`, which lists no kinds, has those that delay packets."""
+    hosts = SimpleNamespace(capabilities={"n1": {"netem": "its kernel has no netem", "delay-line": "too old"}})
+    monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(Controller, "_poll", lambda _: False)
+    _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1")
+    assert "n1 cannot do delay: its kernel has no netem" in err
+    assert "etcd: the campaign cannot test the promises votes, stored" in err
+    night = Path("results/latest")
+    first_screen = (night / "report.html").read_text().partition("</header>")[0]
+    for output in (out, first_screen, markdown(read_results(night)), (night / "junit.xml").read_text()):
+        assert "faults delay, reorder and corrupt" in output
+        assert "promises votes" in output
+    assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("why", ["it is an arm64", ""])
+def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_kind(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch, why: str
+) -> None:
+    hosts = SimpleNamespace(capabilities={"n1": {"vdso": why}})
+    monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(Controller, "_poll", lambda _: False)
+    _, _, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "8h")
+    assert ("n1 cannot do clock" in err) is bool(why)
+
+
+@pytest.mark.parametrize(("kinds", "is_named"), [((), True), (("--kinds", "kill"), False)])
+def test_a_run_names_the_usual_kinds_that_it_lacks(capsys: Capture, kinds: tuple[str, ...], is_named: bool) -> None:
+    _, out, _ = command(capsys, "run", "--system", "consul", "--hosts", "lab:3", "--dry-run", *kinds)
+    assert ("The run cannot test the fault step-down: " in out) is is_named
+    assert "The run cannot test the promises " in out
+
+
+def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Capture) -> None:
+    Path("thing.toml").write_text(THING)
+    (thing,) = dry_run(capsys, "--system", "thing.toml")["targets"]
+    assert "kill" in thing["fault_sets"]["all"]
+    assert {"step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
+    assert thing["judged"] == ["unique-leader", "no-crash"]
+    assert thing["unjudged"]["durability"] == "thing does not claim it"
+    assert thing["unjudged"]["epochs"] == "a system file cannot provide the data for it"
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("campaign thing.toml", "this is a system file, not a plan"),
+        ("run --plan thing.toml", "this is a system file, not a plan"),
+        ("campaign --system thing", "did you mean the file thing.toml?"),
+        ("campaign --system thing.toml --set a=1", "no such key (there are none)"),
+    ],
+)
+def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, capsys: Capture) -> None:
+    Path("thing.toml").write_text(THING)
+    code, _, err = command(capsys, *words.split())
+    assert (code, err.count("onethrone: ")) == (254, 1)
+    assert reason in err
+
+
+@pytest.mark.slow
+def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
+    plan = from_document({"targets": [{"system": "etcd"}]})
+    (tmp_path / "campaign.toml").write_text(plan.to_toml())
+    lines: list[str] = []
+    controller = Controller(tmp_path, plan, 20.0, lines.append)
+    controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
+    controller.run()
+    assert any(line.startswith("starting no more runs: the next one would take about 72 s") for line in lines)
+
+
+def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
+    forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m")
+    assert (forecast["canary"], forecast["shrink_all_s"]) == ("half-quorum", 0)
+    assert forecast["targets"][0]["runs"] == 7
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--system pysyncobj@0.3.14",
+        "--system etcd --set election_ms=500 --hosts a,b,c -F thing.toml --yes-i-own-these-hosts --time-limit 90",
+        "--system ./thing.toml --for 90m",
+        "--system zookeeper,n5=onethrone",
+        "--time-limit 5m --system " + ",".join(f"etcd/election_ms={n}000" for n in range(1, 8)),
+        "--system " + ",".join(["etcd"] * 9),
+    ],
+)
+def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, capsys: Capture) -> None:
+    shutil.copy(ROOT / "harness/systems/catalog/redis-sentinel.toml", "thing.toml")
+    assert command(capsys, "campaign", "--init", *words.split())[0] == 0
+    assert len(Path("campaign.toml").read_text().splitlines()) <= 15
+    assert dry_run(capsys) == dry_run(capsys, *words.split())
+
+
+def test_options_override_a_plan(capsys: Capture) -> None:
+    command(capsys, "campaign", "--init", "--system", "etcd", "--speedup", "1")
+    (etcd,) = dry_run(capsys, "--hosts", "lab:3", "--hosts", "a,b,c", "--time-limit", "48", "--for", "1h")["targets"]
+    assert (etcd["hosts"], etcd["servers"], etcd["runs"]) == (["lab:3", "a,b,c"], [3], 120)
+
+
+def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
+    systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1")
+    code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
+    assert code == 254
+    assert err.startswith("onethrone: etcd would get no run on hosts in 3 min 20 s")
+    assert "Give --for 4m or more" in err
+    assert [target["runs"] for target in dry_run(capsys, *systems, "--for", "4m")["targets"]] == [1, 1]
+    assert not list(Path().iterdir())
+
+
+def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Path) -> None:
+    Path("plan.toml").write_text("targets = [{}, {system = 'zookeeper', fault_sets = ['crashes']}]")
+    state = CampaignState(tmp_path, load(Path("plan.toml")), lambda _: None)
+    order = []
+    for _ in range(4):
+        job = state.next_run("lab:5").job
+        state.append("count", id=job.id, runs={"valid": 1})
+        order.append("canary" if job.canary else job.target)
+    state.close()
+    assert order == ["canary", "plain", "zookeeper", "canary"]
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("--for 8h", "onethrone campaign --system etcd --for 8h"),
+        ("--set a=1", "these options need a system"),
+        ("plan.toml --system etcd", "names its own systems"),
+        ("--resume --system etcd", "its own systems, hosts and seeds"),
+        ("--init --dry-run", "give one of them"),
+        ("--system etc", "there is no 'etc'"),
+        ("--system etcd --set election=1", "did you mean election_ms?"),
+        ("--system etcd --hosts lab:2", "2"),
+        ("--system etcd --hosts lab3", "--hosts lab3: that is 1 host"),
+        ("--system thing.toml", "there is no such system file"),
+        ("--system etcd --for 6mins", "onethrone: --for '6mins': give a length of time"),
+        ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
+        ("--init --system nats --for 1m", "would get no run"),
+    ],
+)
+def test_what_cannot_work_is_refused_and_leaves_nothing(words: str, reason: str, capsys: Capture) -> None:
+    code, out, err = command(capsys, "campaign", *words.split())
+    assert (code, out) == (254, "")
+    assert reason in err
+    assert not list(Path().iterdir())

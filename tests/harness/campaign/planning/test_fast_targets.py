@@ -1,0 +1,80 @@
+"""The fast twins of a campaign's targets (the rules of harness/campaign/planning/fast_targets.py)."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.campaign.planning import fast_targets
+from onethrone.harness.campaign.planning import plan as plans
+from tests.support.outputs import command
+from tests.support.paths import ROOT
+
+Capture = pytest.CaptureFixture[str]
+
+
+def forecast(capsys: Capture, *words: object) -> dict[str, Any]:
+    code, out, err = command(capsys, "campaign", *map(str, words), "--dry-run", "--json")
+    assert code == 0, err
+    return {target["name"]: target for target in json.loads(out)["targets"]}
+
+
+def test_the_twin_runs_first_and_gets_four_fifths_of_the_time(capsys: Capture) -> None:
+    targets = forecast(capsys, "--system", "zookeeper", "--for", "8h")
+    assert list(targets) == ["zookeeper-fast", "zookeeper"]
+    fast_s, own_s = (target["runs"] * target["run_s"] for target in targets.values())
+    assert 0.7 < fast_s / (fast_s + own_s) < 0.85  # without the time for labs, of which short runs need more
+
+
+@pytest.mark.parametrize("name", ["run", "campaign"])
+def test_a_speedup_is_a_plain_number(capsys: Capture, name: str) -> None:
+    assert "--speedup N " in command(capsys, name, "--help")[1]
+    code, _, err = command(capsys, name, "--system", "etcd", "--speedup", "10x", "--dry-run")
+    assert (code, "10x is not a number" in err) == (254, True)
+
+
+def test_the_kazoo_example_gets_no_twin_since_a_short_session_hides_its_bug(capsys: Capture) -> None:
+    assert list(forecast(capsys, "--system", ROOT / "examples/leases/kazoo.toml")) == ["kazoo"]
+
+
+def test_a_short_campaign_runs_only_the_twin_and_says_so(capsys: Capture) -> None:
+    code, out, _ = command(capsys, "campaign", "--system", "zookeeper", "--for", "5m", "--dry-run")
+    assert code == 0
+    assert "zookeeper-fast has the timeouts divided by 20: tick_ms 100 instead of 2000" in out
+    assert "zookeeper is not tested at its own settings" in out
+    assert "zookeeper: about" not in out
+
+
+def test_a_system_that_cannot_be_faster_runs_at_its_own_settings_and_says_so(capsys: Capture) -> None:
+    assert "nomad runs only at its own settings" in command(capsys, "campaign", "--system", "nomad", "--dry-run")[1]
+    code, _, err = command(capsys, "campaign", "--system", "nomad", "--speedup", "2", "--dry-run")
+    assert (code, "raft_multiplier is 1, and cannot be less than 1" in err) == (254, True)
+
+
+@pytest.mark.parametrize(
+    ("keys", "names"),
+    [
+        ("", ["etcd-fast", "etcd"]),
+        ("[time]\nspeedup = 1", ["etcd"]),
+        ("speedup = 5", ["etcd"]),
+        ('expect = "violation"', ["etcd"]),
+    ],
+)
+def test_a_plan_can_do_without_twins(capsys: Capture, tmp_path: Path, keys: str, names: list[str]) -> None:
+    (tmp_path / "plan.toml").write_text(f'[[targets]]\nsystem = "etcd"\n{keys}')
+    assert list(forecast(capsys, tmp_path / "plan.toml")) == names
+
+
+def test_a_saved_plan_is_never_expanded_again(capsys: Capture, tmp_path: Path) -> None:
+    plan, _ = fast_targets.expanded(plans.from_document({"targets": [{"system": "etcd"}]}), 5)
+    path = tmp_path / plans.PLAN
+    path.write_text(plan.to_toml())
+    assert list(forecast(capsys, path)) == ["etcd-fast", "etcd"]
+    runs = [plans.any_run(plan, target) for target in plans.load(path).targets]
+    assert [run and run.time.speedup for run in runs] == [5, 1]
+    path.write_text('[[targets]]\nsystem = "etcd"')  # as an earlier version saved it
+    (tmp_path / "campaign.jsonl").touch()
+    assert list(forecast(capsys, path)) == list(forecast(capsys, "--resume", tmp_path)) == ["etcd"]

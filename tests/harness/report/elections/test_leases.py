@@ -1,0 +1,327 @@
+"""The report of a run with a lease: who acted when, which fault is to blame, and what the page says."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone import api
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.build import build
+from onethrone.harness.report.changes.takeovers import takeovers_of
+from onethrone.harness.report.next_steps import story_of
+from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.report.outputs.page import render
+from onethrone.harness.report.story import Story
+from onethrone.harness.watch.screen import frame
+from onethrone.harness.watch.watcher import HistoryWatcher
+from tests.checker.random_leases import LeaseRun
+from tests.harness.report.pages import drawn_labels, lane_point
+from tests.support import lease_scripts as scripts
+from tests.support.browser import Open
+from tests.support.lease_scripts import Script
+
+
+def timeline_of(script: Script, folder: Path) -> Timeline:
+    return Timeline.of(read(script.write(folder)))
+
+
+def opening(script: Script, folder: Path) -> Story:
+    story: Story = build(script.write(folder), check(folder))["opening"]
+    return story
+
+
+def raises(script: Script, at_s: float) -> Script:
+    return script.add(at_s, "n2", "complaint", {"signature": "KeyError: N", "line": "KeyError: 7"})
+
+
+def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
+    """n2 acts until 20 s, and again from `again_s`."""
+    return Script(**terms).acts("n2", 3, 20, token).acts("n2", again_s, 60, token)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("script", "leaderships", "spans"),
+    [
+        (twice(again_s=20.4), 1, 1),
+        (twice(), 1, 2),
+        (twice().add(21, "n2", "lead", {}), 2, 2),
+        (twice().add(21, "n2", "want", {}), 2, 2),
+        (twice().add(21, "n2", "started", {}), 2, 2),
+        (twice(again_s=20.4, probed=True).add(20.2, "n2", "started", {}), 1, 1),
+        (twice(probed=True), 2, 2),
+        (twice(again_s=40), 2, 2),
+        (twice(7, again_s=40), 1, 2),
+        (twice(again_s=40).pause("n2", 20.1, 39.9), 1, 2),
+        (twice(again_s=26).acts("n3", 22, 24), 2, 2),
+        (twice().add(20.5, "n3", "act", {}), 2, 2),
+        (Script().acts("n2", 3, 20, 1).acts("n2", 20.2, 30, 2), 2, 2),
+    ],
+)
+def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: int, spans: int) -> None:
+    of_n2 = timeline_of(script, tmp_path).lease_leaderships.of("n2")
+    assert (len(of_n2), sum(len(leadership.spans) for leadership in of_n2)) == (leaderships, spans)
+
+
+def test_a_holder_is_not_blamed_for_an_earlier_one_that_acts_again(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 10).acts("n3", 15, 60).acts("n2", 40, 42).pause("n4", 5, 6)
+    assert "n2 had led before, and acted again while n3 led" in str(opening(script, tmp_path))
+
+
+def test_the_first_acts_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
+    script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
+    [leadership] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).lease_leaderships.all
+    assert (len(leadership.spans), leadership.acts) == (1, 18)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_announced_leaderships_are_the_checkers(tmp_path: Path, seed: int) -> None:
+    path = tmp_path / "history.jsonl"
+    LeaseRun(seed, leads=True, probed=False).history().write(path)
+    [exclusion] = [result for result in check(path).results if result.name == "mutual-exclusion"]
+    assert len(Timeline.of(read(path)).lease_leaderships.all) == exclusion.stats["tenures"]
+
+
+def test_forgotten_leaderships_still_count(tmp_path: Path) -> None:
+    script = twice(again_s=40).acts("n3", 25, 35).acts("n3", 70, 80)
+    leaderships = timeline_of(script, tmp_path).lease_leaderships
+    leaderships.forget(30 * 10**9)
+    assert ([(leadership.host, leadership.since // 10**9) for leadership in leaderships.all], leaderships.count) == (
+        [("n3", 25), ("n2", 40), ("n3", 70)],
+        4,
+    )
+
+
+def test_the_release_of_the_store_is_not_the_candidates(tmp_path: Path) -> None:
+    assert timeline_of(Script().add(1.5, "n1", "started", {"version": "3.8.0"}), tmp_path).version == ""
+
+
+def test_the_states_of_a_candidate(tmp_path: Path) -> None:
+    states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).candidate_states("n2")
+    long_states = [(round(state.time / 1e9), state.doing) for state in states if state.doing != "waiting"]
+    assert long_states == [(3, "acting"), (20, "paused"), (50, "acting"), (70, "down")]
+
+
+def taken_over(stores: int = 1) -> Script:
+    """n3 takes over at 30 s, while n2 goes on."""
+    return Script(stores=stores).acts("n2", 3).acts("n3", 30)
+
+
+@pytest.mark.parametrize(
+    ("script", "cause", "fault", "inferred"),
+    [
+        pytest.param(taken_over().cut("n2", 20, 50).pause("n2", 28, 28.5), "cut-off", "f1", False, id="not the latest"),
+        pytest.param(taken_over().cut("n2", 6, 7).cut("n2", 20, 50), "cut-off", "f2", False, id="not the first"),
+        pytest.param(taken_over().cut("n2", 20, 22, "refuse").cut("n2", 27, 50), "refused", "f1", True, id="early"),
+        pytest.param(taken_over().cut("n4", 20, 50), "unknown", None, False, id="on another candidate"),
+        pytest.param(taken_over().cut("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
+        pytest.param(taken_over().cut("n2", 35, 50), "unknown", None, False, id="after the takeover"),
+        pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
+        pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),
+        pytest.param(taken_over(3).pause("s2", 15, 40).cut("n2", 20, 50), "cut-off", "f2", False, id="all of them"),
+        pytest.param(taken_over().slow_store("n2", 20, 50), "store-slow", "f1", False, id="no answers"),
+        pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2500), "store-slow", "f1", False, id="late ones"),
+        pytest.param(taken_over().slow_store("n2", 20, 50, delay_ms=2000), "degraded", "f1", True, id="a little late"),
+        pytest.param(taken_over().slow_store("n4", 20, 50), "unknown", None, False, id="late for another"),
+    ],
+)
+def test_the_fault_that_cost_the_lease(
+    tmp_path: Path, script: Script, cause: str, fault: str | None, inferred: bool
+) -> None:
+    [change] = takeovers_of(timeline_of(script, tmp_path))
+    assert (change.cause, change.fault, change.inferred) == (cause, fault, inferred)
+
+
+def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 20).add(20.1, "n2", "stopped", {"how": "exit", "code": 1})
+    [change] = takeovers_of(timeline_of(script.cut("n2", 20.5, 50).acts("n3", 30), tmp_path))
+    assert (change.cause, change.fault) == ("crashed", None)
+
+
+def test_a_slow_store_excuses_no_overlap_and_the_story_blames_it(tmp_path: Path) -> None:
+    story = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
+    assert "n2 lost its lease when the store was too slow to answer it, and still acted" in story
+    assert "20.000 s  The store answers n2 4 s late. [f1]" in story
+
+
+def test_the_story_of_an_overlap(tmp_path: Path) -> None:
+    assert [line.strip() for line in str(opening(scripts.overlap(), tmp_path)).splitlines()] == [
+        "n2 lost its lease when it was cut off from the store, and still acted 24.80 s after n3 had taken over.",
+        "3.000 s  n2 begins to act with token 1.",
+        "20.000 s  n2 is cut off from n1, so it cannot reach the store. [f1]",
+        "30.000 s  n3 takes over with token 2, 10.00 s after the fault began; n2 still acts.",
+        "50.000 s  The partition ends after 30.00 s. [f1]",
+        "55.000 s  n2 acts for the last time.",
+    ]
+
+
+@pytest.mark.parametrize("rival_s", [3.1, 30])
+def test_the_story_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
+    script = Script().acts("n2", 3, 40, 1).acts("n2", 40.2, 60, 3).acts("n2", 80, 81, 4).acts("n3", rival_s, token=2)
+    assert re.findall(r"(\d+)\.\d+ s  n2 acts for the last time", str(opening(script, tmp_path))) == ["60"]
+
+
+def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
+    assert "n2 is cut off from n1" in story_of(scripts.overlap().write(tmp_path))
+    assert story_of(scripts.valid().write(tmp_path)) == ""
+
+
+def stale_for_good() -> Script:
+    """n2's longest overlap is with n4, but it lost its lease to n3."""
+    script = Script().acts("n2", 3).cut("n2", 10, 25).acts("n3", 20, 30).kill("n3", 30.1, 32)
+    return script.cut("n2", 33, 45).acts("n4", 40)
+
+
+@pytest.mark.parametrize(
+    ("script", "words", "faults"),
+    [
+        (stale_for_good(), "still acted when the run ended, ", ["f1"]),
+        (scripts.limit(), "n2 lost its lease when it was paused, and acted for another 3.80 s", ["f1"]),
+        (scripts.granted_twice(), "n3 was cut off from the store while it waited", ["f1", "f3"]),
+        (
+            Script().acts("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).acts("n2", 42).acts("n3", 60),
+            "the store was unavailable while n2 held the lease",
+            ["f1"],
+        ),
+        (scripts.no_takeover(), "n2 stopped acting when it was killed, and nobody took over", ["f1"]),
+        (scripts.without_store(), "when n2 was cut off from the other candidates", ["f1"]),
+        (Script().acts("n2", 3, token=1).acts("n3", 3.1, token=2), "Check that they compete for the same one", []),
+        (
+            Script().acts("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).acts("n3", 36, token=1),
+            "n3 got token 1, which is lower than n2's earlier 7. The kill of n1 may have cost the store its data",
+            ["f1"],
+        ),
+        (
+            raises(Script().acts("n2", 3, 20).cut("n2", 20.5, 22).acts("n3", 70), 20.1),
+            'n2 reported "KeyError: 7", and stopped acting. Nobody took over in time. n2\'s process went on',
+            [],
+        ),
+        (
+            raises(Script().acts("n2", 3).cut("n2", 20, 21, "refuse").acts("n3", 30), 20.1),
+            '"KeyError: 7" after it was refused by the store. That probably ended its renewals, but it still acted',
+            ["f1"],
+        ),
+        (
+            raises(Script().acts("n2", 3).cut("n3", 5, 17).acts("n3", 30), 20),
+            'n2 reported "KeyError: 7". That probably ended its renewals',
+            [],
+        ),
+        (raises(scripts.overlap(), 25), "n2 lost its lease when it was cut off", ["f1"]),
+        (
+            Script().acts("n2", 3, 20).kill("n2", 20.1, 25).acts("n2", 20.2, 25).acts("n2", 25.2).acts("n3", 30),
+            "n2 was killed, but a process that it had started went on, and acted beside n3",
+            ["f1"],
+        ),
+        (
+            Script(claimed=["lease-expiry"]).acts("n2", 3, 33).cut("n2", 20, 50).acts("n3", 34),
+            "still acted 2.79 s after the lease had ended",
+            ["f1"],
+        ),
+    ],
+)
+def test_each_story_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
+    story = opening(script, tmp_path)
+    assert words in story.why
+    assert story.faults == faults
+
+
+def test_a_takeover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 20, 1).add(20.1, "n2", "stopped", {"how": "exit", "code": 1}).acts("n3", 30, 90, 2)
+    changes = api.load(script.write(tmp_path)).elections
+    assert [(one.old_leader, one.new_leader, one.epoch, one.start_s, one.duration_s, one.cause) for one in changes] == [
+        (None, "n2", 1, 3, 0, "start"),
+        ("n2", "n3", 2, 20, 10, "crashed"),
+    ]
+    table = build(tmp_path, check(tmp_path))["changes"]
+    assert table.lead == ["The lease was taken over once: exited."]
+    assert table.rows[0].why == "n2 exited by itself (exit 1)."
+
+
+def test_the_page_has_takeovers_and_no_elections(tmp_path: Path) -> None:
+    page = render(build(scripts.valid().write(tmp_path), check(tmp_path)), "")
+    markup = re.sub(r"<(script|style)\b.*?</\1>", "", page, flags=re.DOTALL)
+    text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
+    assert re.search(r"f1 n2 was cut off from the store\. [\d.]+ s nobody acted for [\d.]+ s n3, token 2", text)
+    assert "nobody acted for 4.00 s" in text
+    assert not re.findall(r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b", text.replace("previous term", ""))
+
+
+def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: Path) -> None:
+    folder = scripts.overlap().write(tmp_path / "overlap")
+    (folder / "n2").mkdir()
+    act = 'onethrone> {"f": "act", "line": "ACT", "since_ns": 1, "until_ns": 2}'
+    (folder / "n2/server.log").write_text("".join(f"renewal {n} failed\n{act}\n" for n in range(25)))
+    report = run_markdown(folder, check(folder))
+    assert "a lease of 10 s in zookeeper" in report
+    assert len(re.findall(r"renewal \d+ failed", report)) == 1
+    assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late act is no mere repetition"
+    assert "To make it harmless, fence" not in report
+    assert "To make it harmless, fence" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
+
+
+def test_a_known_bug_names_its_violation_if_the_story_is_of_another(tmp_path: Path) -> None:
+    script = scripts.granted_twice()
+    script.ops[0]["value"] |= {"libraries": {"etcdctl": "3.4.23"}}
+    script.ops[0]["value"]["lease"]["store"] = "etcd"
+    finding = build(script.write(tmp_path), check(tmp_path))["finding"]
+    assert finding.sentence.startswith("The violation of fencing-tokens looks like a known bug")
+
+
+def live_view(script: Script, folder: Path, at_s: float) -> str:
+    script.ops = [op for op in script.ops if op["time"] <= at_s * 1e9]
+    watcher = HistoryWatcher(script.write(folder) / "history.jsonl")
+    watcher.read()
+    return " ".join(" ".join(text for line in frame(watcher, 100, 30) for text, _ in line).split())
+
+
+@pytest.mark.parametrize(
+    ("script", "at_s", "shown"),
+    [
+        (scripts.overlap(), 25, ["n2 acting token 1", "n3 waiting", "n1 store", "lease n2 acts", "no overlap seen"]),
+        (scripts.overlap(), 31, ["lease n2 and n3 act", "1 overlap seen"]),
+        (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 overlap seen"]),
+        (scripts.valid(), 28, ["lease nobody acts"]),
+        (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 leaderships"]),
+        (Script().acts("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),
+    ],
+)
+def test_the_live_view_shows_who_acts(tmp_path: Path, script: Script, at_s: float, shown: list[str]) -> None:
+    view = live_view(script, tmp_path, at_s)
+    assert [text for text in shown if text not in view] == []
+
+
+@pytest.mark.browser
+def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path) -> None:
+    def color(script: Script, second: float, label: str) -> list[int]:
+        page = open_report(script.write(tmp_path), check(tmp_path))
+        page.wait_for_function("() => performance.getEntriesByName('ready').length")
+        assert {label, "who acts", "serving", "waiting"} <= drawn_labels(page, "0")
+        x, y = lane_point(page, 0, second)
+        page.mouse.click(x, y)
+        assert "n2: acting" in page.locator("#pinned").inner_text()
+        pixel: list[int] = page.locator("#lanes").evaluate(
+            """(canvas, [x, y]) => {
+              const box = canvas.getBoundingClientRect();
+              return [...canvas.getContext('2d').getImageData(x - box.left + 4, y - box.top - 8, 1, 1).data];
+            }""",
+            [x, y],
+        )
+        return pixel
+
+    red, _, blue, _ = color(scripts.overlap(), 45, "still acting · token 1")
+    assert red > 3 * blue
+    red, green, blue, _ = color(scripts.limit(), 52, "paused")
+    assert blue > red > green
+
+
+@pytest.mark.browser
+def test_an_overlap_of_several_leaderships_has_one_label(open_report: Open, tmp_path: Path) -> None:
+    script = Script().acts("n2", 3, 40).add(40.1, "n2", "lead", {}).acts("n2", 40.2, 60).acts("n3", 3.1)
+    script.pause("n1", 2, 2.5)  # an overlap before any fault would be unknown
+    page = open_report(script.write(tmp_path), check(tmp_path))
+    page.wait_for_function("() => performance.getEntriesByName('ready').length")
+    assert len([label for label in drawn_labels(page, "0") if "both" in label]) == 1

@@ -1,0 +1,98 @@
+"""`onethrone report --to md`: what somebody reads in an issue, and what a hostile host cannot put there."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.cli.commands import main
+from onethrone.harness.report.outputs.markdown import fenced, text
+from tests.journeys.record import unpack
+from tests.support.campaign_folders import fake_campaign, make_failure
+from tests.support.paths import HISTORIES, RECORDED
+
+
+def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
+    with pytest.raises(SystemExit) as exit_info:
+        main(["report", str(path), "--to", "md"])
+    assert exit_info.value.code == 0
+    return capsys.readouterr().out
+
+
+def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    folder = tmp_path / "nightly" / "20261221T073620Z"
+    folder.mkdir(parents=True)
+    (folder / "history.jsonl").write_bytes(gzip.decompress((RECORDED / "forgets-term.jsonl.gz").read_bytes()))
+    (folder / "schedule.json").write_text("{}")
+    output = markdown(folder, capsys)
+    parts = [
+        "## pysyncobj 0.3.14: Lost 53 of 186 acknowledged writes, and 15 more that clients had read.",
+        "Two leaders in term 1.",
+        "forgot their term",
+        "\n1. **",
+        "Release 0.3.16 fixes it.",
+        "$ onethrone run --schedule pysyncobj-0.3.14-lost-write.zip",
+        "### What broke",
+        "| Started | 2026-12-21 07:36:20 UTC |",
+        '"f":"read-all"',
+    ]
+    assert sorted(parts, key=output.index) == parts
+    assert "\n6. " not in output
+    assert "logs\n" not in output, "it has none, so no such section"
+    assert str(tmp_path) not in output
+
+
+def test_a_bug_report_quotes_the_servers_lines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    folder = unpack("real-system")
+    quoted = markdown(folder, capsys).split("### From the servers' logs")[1].split("###")[0]
+    places = re.findall(r" s  (n\d/\S+):(\d+)  role=0 term=0 ", quoted)
+    assert places, "a server starts without its term"
+    for file, number in places:
+        assert json.loads((folder / file).read_text().splitlines()[int(number) - 1])["term"] == 0
+
+
+def test_only_damage_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[str]) -> None:
+    assert "No acknowledged write was lost. No term had two leaders." in markdown(
+        RECORDED / "nats-votes.jsonl.gz", capsys
+    )
+    assert "No acknowledged" not in markdown(RECORDED / "stale-zxid.jsonl.gz", capsys)
+
+
+def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
+    output = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
+    assert re.match(r"## (\w+: )?Unknown: ", output)
+    assert "\n- " in output
+
+
+def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    lost = make_failure("lost-write", "value 7 was lost by n1")
+    output = markdown(
+        fake_campaign(tmp_path / "n", lost, lost, make_failure("epoch-decreased", "n2's epoch fell"), None), capsys
+    )
+    assert output.startswith("## Invalid: onethrone failed in 3 of 4 runs. Committed values were lost in")
+    assert "### onethrone failed in 2 of 4 runs\n\n- Committed values were lost in at least 2 of 4 runs." in output
+    assert "The first run, with seed 7, after 1.500 s: value 7 was lost by n1." in output
+    assert "- A server's epoch decreased in 1 of 4 runs." in output
+    ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 completed no run\n"
+    assert markdown(fake_campaign(tmp_path / "v"), capsys).endswith(ran_nothing)
+
+
+def test_text_from_a_host_makes_no_markup_and_calls_nobody() -> None:
+    assert text("<img src=x> [a](b) `c` **d** | e") == r"\<img src=x\> \[a\](b) \`c\` \*\*d\*\* \| e"
+    assert text("sync_limit, _x_") == r"sync_limit, \_x\_"
+    assert "@someone" not in text("thanks @someone")
+    assert "#12" not in text("fixes #12")
+    assert "\n" not in text("a\n# b")
+
+
+def test_a_block_of_code_ends_where_its_lines_do() -> None:
+    assert fenced(["a", "````", "b"], "json") == "`````json\na\n````\nb\n`````"

@@ -1,0 +1,150 @@
+"""The servers' logs in a browser: they follow the cursor, are filtered and linked, and hostile lines are inert."""
+
+from __future__ import annotations
+
+import random
+import re
+from pathlib import Path
+from urllib.parse import unquote, urlparse
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from onethrone.harness.report.server_logs import log_excerpt
+from tests.harness.report.pages import VALID, invalid, lane_point
+from tests.support.browser import Open
+from tests.support.server_logs import log_line, write_logs
+from tests.support.stories import Story, a_minute
+
+pytestmark = pytest.mark.browser
+
+
+def run_of(story: Story, tmp_path: Path, routine_lines: int = 2000) -> Path:
+    folder = tmp_path / "a run #1"
+    folder.mkdir()
+    story.write(folder / "history.jsonl")
+    write_logs(story, folder, routine_lines)
+    return folder
+
+
+def seconds_around_the_cursor(page: Page) -> tuple[float, float]:
+    """The times of the rows above and below the mark of the instant, which has to be in sight."""
+    before, after = page.evaluate("""async () => {
+      await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
+      const box = (e) => e.getBoundingClientRect();
+      const [now, list] = ['log-now', 'log-list'].map((id) => box(document.getElementById(id)));
+      if (now.top < list.top || now.top > list.bottom) return null;
+      const rows = [...document.querySelectorAll('.log-row')];
+      const next = rows.findIndex((row) => box(row).top >= now.top);
+      return [rows[next - 1], rows[next]].map((row) => parseFloat(row.firstChild.textContent.replace('≈', '')));
+    }""")
+    return before, after
+
+
+def test_the_logs_open_at_the_violation_and_follow_the_cursor_both_ways(open_report: Open, tmp_path: Path) -> None:
+    story = a_minute(two_leaders=True)
+    folder = run_of(story, tmp_path)
+    verdict = invalid(story)
+    page = open_report(folder, verdict)
+    before, after = seconds_around_the_cursor(page)
+    assert before - 0.001 <= verdict.worst_first[0].time / 1e9 <= after + 0.001
+    expect(page.locator(".log-row.proof").last).to_contain_text("n4")
+
+    page.keyboard.press("0")
+    page.mouse.move(*lane_point(page, 0, 40))
+    assert seconds_around_the_cursor(page) == pytest.approx((40, 40), abs=0.5)
+    page.mouse.click(*lane_point(page, 0, 30))
+    page.mouse.move(0, 0)
+    assert seconds_around_the_cursor(page) == pytest.approx((30, 30), abs=3)
+
+    row = page.locator(".log-row").nth(12)
+    time = row.locator(".when").inner_text().lstrip("≈ ")
+    row.click()
+    expect(page.locator("#instant-h")).to_contain_text(time)
+    page.keyboard.press("End")
+    last = page.locator(".log-row").last
+    expect(last).to_have_attribute("aria-selected", "true")
+    expect(page.locator("#instant-h")).to_contain_text(last.locator(".when").inner_text().lstrip("≈ "))
+    page.keyboard.press("ArrowUp")
+    expect(page.locator(".log-row").nth(-2)).to_have_attribute("aria-selected", "true")
+    assert page.locator(".log-row").count() < 50
+
+
+def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Open, tmp_path: Path) -> None:
+    story = a_minute(two_leaders=True)
+    folder = run_of(story, tmp_path)
+    verdict = invalid(story)
+    page = open_report(folder, verdict)
+
+    def shown(name: str) -> set[str]:
+        return set(page.locator(f".log-row {name}").all_inner_texts())
+
+    assert shown(".level") >= {"info", "debug"}
+    page.select_option("#log-level", label="Warnings and errors")
+    assert shown(".level") == {"warn"}
+    for host in ("n1", "n3", "n4", "n5"):
+        page.locator("#log-filters").get_by_label(host).uncheck()
+    assert shown(".host") == {"n2"}
+    page.select_option("#log-level", label="All levels")
+    page.fill("#log-search", "SERVER STARTS")
+    assert shown("mark") == {"server starts"}
+    page.fill("#log-search", "(.*")
+    expect(page.locator("#log-list")).to_have_text("No line matches these filters.")
+
+    proof = verdict.worst_first[0].ops[0]
+    page.locator(f'a[href="#log-op-{proof}"]:visible').first.click()  # the filters hide its line, so they are cleared
+    expect(page.locator('.log-row[aria-selected="true"]')).to_contain_text(story.ops[proof]["value"]["reason"])
+    number = int(re.findall(r"Line (\d+) of n5/server.log", page.inner_text("#log-detail"))[0])
+    file = Path(unquote(urlparse(page.locator("#log-detail a").first.evaluate("a => a.href")).path))
+    assert file.read_text().splitlines()[number - 1] == page.inner_text("#log-detail code")
+    page.locator("#log-detail a.op").click()
+    expect(page.locator("#lines .here a.log")).to_have_text(f"n5/server.log:{number}")
+
+
+def test_a_cut_log_says_what_is_missing(open_report: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_excerpt, "LINES_MAX", 20)
+    page = open_report(run_of(a_minute(), tmp_path), VALID)
+    expect(page.locator("#log-help")).to_contain_text("The logs are too large for this page")
+    expect(page.locator(".log-row.gap").first).to_contain_text(re.compile(r"\d+ lines only in n\d/server.log"))
+    page.evaluate("location.hash = '#log-n2/server.log:400'")
+    expect(page.locator("#log-detail")).to_have_text("Line 400 of n2/server.log is not in this page.")
+
+
+def test_a_run_without_logs_has_no_such_section(open_report: Open) -> None:
+    page = open_report(a_minute(), VALID)
+    assert page.locator('#logs, a[href^="#log"]').count() == 0
+
+
+HOSTILE = {
+    b"<img src=x onerror=alert(1)>": "<img src=x onerror=alert(1)>",
+    b"</script></noscript><script>alert(1)</script><!--": "</script></noscript><script>alert(1)</script><!--",
+    b"{{ 7 * 7 }} ${alert(1)} &lt;": "{{ 7 * 7 }} ${alert(1)} &lt;",
+    "\u202eturned\u2066 \u2028".encode(): r"\u202eturned\u2066 \u2028",
+    b"\x00\x07\x08 back\rspace": r"\u0000\u0007\u0008 back\u000dspace",
+    b"\x1b[1;31mred\x1b[0m \x1b]8;;http://x\x1b[2J": r"red \u001b]8;;http://x\u001b[2J",
+    b"\xff\xfe \xed\xa0\x80": r"\xff\xfe \xed\xa0\x80",
+}
+
+
+def test_hostile_lines_are_inert(open_report: Open, tmp_path: Path) -> None:
+    story = a_minute()
+    folder = run_of(story, tmp_path, routine_lines=0)
+    with (folder / "n1" / "server.log").open("ab") as log:
+        for line in (*HOSTILE, b"x" * 50_000_000, b"the line after"):
+            log.write(log_line(story.ops[-1]["time"], "hostile ").encode().rstrip(b"\n") + line + b"\n")
+        log.write(rb'{"msg": "hostile \u202e\u003cb\u003e\n"}' + b"\n")
+    (folder / "n2" / '"><img src=x onerror=alert(1)>.log').write_bytes(random.Random(1).randbytes(100_000))
+    page = open_report(folder, VALID, viewport={"width": 390, "height": 800})
+    (folder / "n1" / "server.log").unlink()
+    page.fill("#log-search", "hostile")
+    *texts, long, after, in_json = page.locator(".log-row code").all_text_contents()
+    assert texts == [f"hostile {text}" for text in HOSTILE.values()]
+    assert re.fullmatch(r"hostile x{992} \.\.\. \(50\s000\s\d{3} bytes in all\)", long)
+    assert (after, in_json) == ("hostile the line after", r"hostile \u202e<b>\n")
+    page.locator("#log-list").focus()
+    for key in ("Home", *["ArrowDown"] * len(HOSTILE)):
+        page.keyboard.press(key)
+        assert page.locator("#logs :is(img, script, b)").count() == 0
+    expect(page.locator("#log-detail")).to_contain_text("bytes in all")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
+    assert (tmp_path / "report.html").stat().st_size < 1e6

@@ -1,0 +1,430 @@
+"""The nemesis's driver on hosts: threads, deadlines and the history.  Its rules are in `tests/nemesis`."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op, read
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.nemesis.faults import Fault, Request, When
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import Schedule
+
+HOSTS = ("n1", "n2", "n3")
+DEADLINE_S = 60
+
+
+@pytest.fixture(autouse=True)
+def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing is gained here by waiting between two tries."""
+    monkeypatch.setattr("onethrone.nemesis.scheduler.UNDO_AGAIN_S", 0.01)
+
+
+FREEZE = Fault(id="f1", kind="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
+PAUSE = Fault(id="f2", kind="pause", at_s=0.05, for_s=0.1, targets="all")
+
+SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
+
+
+def yes(orders: Mapping[str, Request]) -> dict[str, Answer]:
+    return {host: Answer(ok=True, verified={"rate": 1.0}) for host in orders}
+
+
+def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], list[str]]:
+    """The nemesis' ops, and what the harness failed at."""
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.2, warm_up_s=0.0, majority_at_s=0.2, full_recovery_at_s=0.2, faults=faults
+    )
+    record, progress = Recorder(path), Progress(quiet=True)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    driver = NemesisDriver(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress)
+    driver.run()
+    record.close()
+    return [op for op in read(path) if op.process == "nemesis"], driver.errors
+
+
+def steps(ops: list[Op], fault: Fault = FREEZE) -> list[str]:
+    return [f"{op.type} {op.value['step']}" for op in ops if op.value["fault"] == fault.id]
+
+
+def test_a_stop_that_hosts_refuse_is_sent_again_until_they_confirm_it(tmp_path: Path) -> None:
+    requests = 0
+
+    def refuse_twice(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        nonlocal requests
+        requests += 1
+        if requests in (2, 3):
+            return {host: Answer(ok=False, error="the clock runs at the rate 29.980, not 1.000") for host in orders}
+        return yes(orders)
+
+    ops, errors = conducted(tmp_path / "history.jsonl", refuse_twice, FREEZE)
+    assert steps(ops) == [
+        "invoke start", "ok start", *["invoke stop", "info stop"] * 2, "invoke stop", "ok stop",
+    ]  # fmt: skip
+    assert all("29.980" in str(op.error) for op in ops if op.type == "info")
+    assert not errors
+
+
+def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> None:
+    """The start of the first fault is answered only when the second one is over."""
+    second_is_over = threading.Event()
+
+    def first_is_late(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        order = next(iter(orders.values()))
+        if order["do"] == "clock":
+            assert second_is_over.wait(DEADLINE_S)
+        if order["do"] == "undo" and order["fault"] == PAUSE.id:
+            second_is_over.set()
+        return yes(orders)
+
+    ops, errors = conducted(tmp_path / "history.jsonl", first_is_late, FREEZE, PAUSE)
+    assert not errors
+    for fault in (FREEZE, PAUSE):
+        assert steps(ops, fault) == ["invoke start", "ok start", "invoke stop", "ok stop"]
+
+
+def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp_path: Path) -> None:
+    """Hosts may have done it, and nobody knows."""
+
+    def break_once(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        if any(order["do"] == "clock" for order in orders.values()):
+            raise RuntimeError("out of threads")
+        return yes(orders)
+
+    ops, errors = conducted(tmp_path / "history.jsonl", break_once, FREEZE)
+    assert steps(ops) == ["invoke start", "info start", "invoke stop", "ok stop"]
+    assert errors == ["f1 clock: RuntimeError: out of threads"]
+
+
+def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_path: Path) -> None:
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(FREEZE,)
+    )
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+
+    def follow() -> None:
+        for host in HOSTS:
+            state = {"role": "LEADING" if host == "n1" else "FOLLOWING", "leader": 1, "epoch": 1, "established": True}
+            monitor.report(host, "state", state, controller_ns=time.monotonic_ns())
+
+    settled = threading.Timer(0.3, follow)
+    began = time.monotonic_ns() - record.origin_ns
+    settled.start()
+    addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
+    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, settle_s=10).run()
+    settled.join()
+    record.close()
+    first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
+    assert first.time - began >= 0.3e9
+
+
+@pytest.mark.parametrize(("detect_s", "is_named"), [(0.01, True), (60, False)])
+def test_a_wait_that_is_much_longer_than_an_election_is_named(
+    detect_s: float, is_named: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.LONG_WAIT_MIN_S", 0.0)
+
+    class SlowCluster:
+        outcomes = iter(["", "", "", "converged"])
+
+        def describe_bound(self) -> str:
+            return "the cluster has not converged in time"
+
+        def outcome(self) -> str:
+            return next(self.outcomes)
+
+        def is_late(self) -> bool:
+            return False
+
+        def catch_up(self) -> None:
+            pass
+
+    pause = Fault("f1", "pause", 0.0, 0.01, "all", after="converged")
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(pause,)
+    )
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    watch: Any = SlowCluster()
+    NemesisDriver(
+        schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch, detect_s=detect_s
+    ).run()
+    record.close()
+    assert ("for the cluster to converge" in capsys.readouterr().err) is is_named
+
+
+def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
+    events: list[str] = []
+
+    class LateCluster:
+        def is_late(self) -> bool:
+            """Three times after each step."""
+            is_late = bool(events) and events[-3:] != ["late"] * 3
+            events.extend(["late"] * is_late)
+            return is_late
+
+        def catch_up(self) -> None:
+            pass
+
+    class Steps(Recorder):
+        def note(self, process: Any, kind: Any, *arguments: Any, **keywords: Any) -> Op:
+            events.extend(["step"] * (kind == "invoke"))
+            return super().note(process, kind, *arguments, **keywords)
+
+    record, progress = Steps(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    schedule = Schedule.storm_only([Fault("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
+    watch: Any = LateCluster()
+    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch).run()
+    record.close()
+    assert events[:5] == ["step", "late", "late", "late", "step"]
+
+
+def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(FREEZE,)
+    )
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    seen = []
+
+    def snapshot(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        seen.append(monitor.faults_in_force)
+        return yes(orders)
+
+    NemesisDriver(schedule, snapshot, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress).run()
+    record.close()
+    assert (seen, monitor.faults_in_force) == ([True, True], False)
+
+
+def test_the_cut_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
+    cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=0.0, full_recovery_at_s=60, faults=(cut,)
+    )
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+
+    def elect() -> None:
+        monitor.report("n2", "started", {}, controller_ns=time.monotonic_ns())
+        state = {"role": "LEADING", "leader": 2, "epoch": 1, "established": True}
+        monitor.report("n2", "state", state, controller_ns=time.monotonic_ns())
+
+    def end_the_run(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        record.failed.set()
+        return yes(orders)
+
+    election = threading.Timer(0.2, elect)
+    election.start()
+    NemesisDriver(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress).run()
+    election.join()
+    record.close()
+    first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
+    assert (first.value["targets"], first.value["reason"]) == (["n2"], "leader")
+
+
+def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path: Path) -> None:
+    sent: list[str] = []
+    path = tmp_path / "history.jsonl"
+    record, progress = Recorder(path), Progress(quiet=True)
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=60, full_recovery_at_s=60, faults=(FREEZE,)
+    )
+
+    def disk_is_full(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        sent.extend(str(order["do"]) for order in orders.values())
+        record.failure = "the disk is full"
+        record.failed.set()
+        return yes(orders)
+
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    driver = NemesisDriver(schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, monitor, progress)
+    driver.run()
+    record.close()
+    assert sent == ["clock"]
+    assert any("the disk is full" in error for error in driver.errors)
+
+
+def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_began(tmp_path: Path) -> None:
+    waits = Fault("f1", "kill", 0.0, 50.0, "reporter", when=When("elected", within_s=50.0))
+    came = Fault("f2", "pause", 0.0, 50.0, "reporter", when=When("looking", within_s=50.0))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=300.0,
+        warm_up_s=0.0,
+        majority_at_s=200.0,
+        full_recovery_at_s=250.0,
+        faults=(waits, came),
+    )
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    sent: list[str] = []
+
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
+        if when.event == "elected":
+            assert over.wait(DEADLINE_S)
+        missed = dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
+        return missed if when.event == "elected" else {**missed, "n2": Answer(ok=True, verified={"late_ms": 1.0})}
+
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        sent.extend(f"{host}: {order['do']}" for host, order in orders.items())
+        return yes(orders)
+
+    def end() -> None:
+        while not any(op.type == "ok" and op.value["step"] == "start" for op in read(record.path) if op.f == "pause"):
+            assert time.monotonic() < began + DEADLINE_S
+            time.sleep(0.01)
+        record.failed.set()
+
+    began = time.monotonic()
+    monitor = ClusterMonitor(record, HOSTS, (), progress)
+    addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
+    ender = threading.Thread(target=end)
+    ender.start()
+    NemesisDriver(schedule, send_all, addresses, record, monitor, progress, arm).run()
+    ender.join()
+    record.close()
+    ops = [op for op in read(record.path) if op.process == "nemesis"]
+    assert steps(ops, waits) == ["invoke arm", "fail arm"]
+    assert steps(ops, came) == ["invoke arm", "ok arm", "invoke start", "ok start", "invoke stop", "ok stop"]
+    assert sent == ["n2: undo"]
+    assert time.monotonic() < began + 40
+
+
+class Servers:
+    """Three servers that n3 leads, as their hosts report them.  `on_undo` is called with the host of each undo."""
+
+    def __init__(self, path: Path, on_undo: Callable[[Servers, str], object]) -> None:
+        self.record, self.on_undo = Recorder(path), on_undo
+        self.monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
+        self.absent_at_faults: list[set[str]] = []
+        for host in HOSTS:
+            self.start(host)
+
+    def start(self, host: str, phase: str = "broadcast") -> None:
+        self.monitor.report(host, "started", {}, controller_ns=time.monotonic_ns())
+        state = {"role": "LEADING" if host == "n3" else "FOLLOWING", "leader": 3, "epoch": 1, "established": True}
+        self.monitor.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
+
+    def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        for host, order in orders.items():
+            if order["do"] == "undo":
+                self.on_undo(self, host)
+                continue
+            self.absent_at_faults.append(self.monitor.absent())
+            if order["do"] == "kill":
+                self.monitor.report(host, "stopped", {}, controller_ns=time.monotonic_ns())
+        return yes(orders)
+
+    def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
+        schedule = Schedule(
+            seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=faults
+        )
+        addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
+        NemesisDriver(
+            schedule, self.send_all, addresses, self.record, self.monitor, progress,
+            limits=Limits(max_down=1), detect_s=detect_s, rejoin_s=rejoin_s,
+        ).run()  # fmt: skip
+        self.record.close()
+        return [op for op in read(self.record.path) if op.process == "nemesis"]
+
+
+ROLLING = Fault("f1", "rolling-restart", 0.0, 0.06, "oldest")
+
+
+def test_a_rolling_restart_waits_until_each_server_has_rejoined(tmp_path: Path) -> None:
+    def boot_slowly(servers: Servers, host: str) -> None:
+        servers.start(host, "synchronization")
+        if host != "n3":  # the last one, for which nobody waits
+            threading.Timer(0.1, servers.start, [host]).start()
+
+    servers = Servers(tmp_path / "history.jsonl", boot_slowly)
+    servers.conduct(ROLLING)
+    assert servers.absent_at_faults == [set(), set(), set()]
+
+
+def test_a_server_that_never_rejoins_is_waited_for_only_so_long_and_no_other_is_stopped(tmp_path: Path) -> None:
+    servers = Servers(tmp_path / "history.jsonl", lambda servers, host: servers.start(host, "synchronization"))
+    ops = servers.conduct(ROLLING, rejoin_s=0.1)
+    assert servers.absent_at_faults == [set()]
+    assert [op.value["fault"] for op in ops if op.type == "fail"] == ["f1_2", "f1_3"]
+
+
+def test_what_a_server_said_before_a_pause_counts_only_when_it_has_had_time_to_take_it_back(tmp_path: Path) -> None:
+    pauses = Fault("f1", "pause", 0.0, 0.01, "follower"), Fault("f2", "pause", 0.02, 0.01, "leader")
+    ops = Servers(tmp_path / "history.jsonl", lambda *_: None).conduct(*pauses, detect_s=0.2)
+    at = {(op.value["fault"], op.type, op.value["step"]): op.time for op in ops}
+    assert at["f2", "ok", "start"] - at["f1", "invoke", "stop"] >= 0.2e9
+
+
+def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(tmp_path: Path) -> None:
+    waits = Fault("f2", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=50.0))
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=300.0,
+        warm_up_s=0.0,
+        majority_at_s=200.0,
+        full_recovery_at_s=250.0,
+        faults=(waits, FREEZE, Fault("f3", "kill", 100.0, 1.0, "all")),
+    )
+    record, progress, disarmed = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True), threading.Event()
+    undone: list[bool] = []
+
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
+        assert over.wait(DEADLINE_S)
+        disarmed.set()
+        return dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
+
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        if all(order["do"] != "undo" for order in orders.values()):
+            return yes(orders)
+        undone.append(bool(undone) and disarmed.wait(DEADLINE_S))
+        return dict.fromkeys(orders, Answer(ok=False, error="no"))
+
+    addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
+    driver = NemesisDriver(
+        schedule, send_all, addresses, record, ClusterMonitor(record, HOSTS, (), progress), progress, arm
+    )
+    driver.run()
+    record.close()
+    assert undone == [False, True, True]
+    assert [failure.fault for failure in driver.not_undone] == [FREEZE]
+    assert not any(op.value.get("fault") == "f3" for op in read(record.path))
+
+
+def test_the_first_partition_does_not_wait_for_an_import() -> None:
+    program = "import sys, harness.runs.scheduling.nemesis_driver; assert 'networkx' in sys.modules"
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+
+
+def test_recovery_waits_for_a_triggered_fault_that_answers_late(tmp_path: Path) -> None:
+    """A graceful stop can take longer than both recovery phases, and the history shows it only afterwards."""
+    stop = Fault(id="f1", kind="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01))
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.05, full_recovery_at_s=0.07, faults=(stop,)
+    )
+
+    def answer_late(orders: Mapping[str, Request], when: When, disarmed: threading.Event) -> dict[str, Answer]:
+        disarmed.wait(0.5)
+        return {"n1": Answer(ok=True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns())}
+
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, answer_late).run()
+    record.close()
+    order = [op.value.get("phase") or op.value["step"] for op in read(tmp_path / "history.jsonl")]
+    assert order.index("start") < order.index("majority")

@@ -1,0 +1,172 @@
+"""Upgrades and cuts of clients, as a test sees them on a system from a file; and what a run makes of ports."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import onethrone
+from onethrone.errors import UsageError
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.servers import releases
+from onethrone.nemesis.faults import BACKENDS, Fault
+from onethrone.nemesis.schedule import Schedule
+
+pytestmark = pytest.mark.filterwarnings("ignore:The verdict is unknown")  # the system claims nothing
+
+DEADLINE_S = 240
+LAB = HostsPlan(make="lab:3")
+SYSTEM = """
+detect_s = 0.5
+ports = [7000]
+start = "exec python3 {programs}/thing/server.py"
+
+[settings]
+version = "1"
+
+[programs]
+thing = { upload = "thing-{version}" }
+
+[poll]
+command = "bash -c 'cat < /dev/tcp/127.0.0.1/7000' && echo ' {host} answers'"
+every_s = 0.1
+
+[patterns]
+leads = 'n1 answers'
+follows = '(?P<leader>n1) is it. n[23] answers'
+no_leader = 'refused'
+"""
+SERVER = """
+import socket
+server = socket.create_server(("", 7000))
+while True:
+    with server.accept()[0] as client:
+        client.sendall(b"release %s: n1 is it.")
+"""
+
+
+def system_file(folder: Path) -> Path:
+    for version in ("1", "2"):
+        (folder / f"thing-{version}").mkdir()
+        (folder / f"thing-{version}" / "server.py").write_text(SERVER % version)
+    (folder / "thing.toml").write_text(SYSTEM)
+    return folder / "thing.toml"
+
+
+@pytest.fixture(scope="module")
+def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[onethrone.Cluster]:
+    folder = tmp_path_factory.mktemp("thing")
+    with onethrone.Cluster(system_file(folder), hosts="lab:3", results=folder / "results") as cluster:
+        yield cluster
+
+
+def release_of(cluster: onethrone.Cluster, host: str) -> str:
+    """What the server tells a client; empty if the connection is reset."""
+    endpoint = cluster.endpoint(host)
+    with contextlib.suppress(ConnectionError), socket.create_connection((endpoint.host, endpoint.port), 60) as client:
+        return client.recv(9).decode()
+    return ""
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_a_cut_of_clients_reaches_endpoints_and_spares_polls(live: onethrone.Cluster) -> None:
+    with live.fault("cut-clients", "n1"):
+        assert (release_of(live, "n1"), release_of(live, "n2")) == ("", "release 1")
+        live.kill("n1").heal()  # only a poll can show that it leads again
+        live.wait_until(lambda: live.status()["n1"].role == "leader", timeout_s=DEADLINE_S)
+        assert release_of(live, "n1") == ""
+    assert release_of(live, "n1") == "release 1"
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_a_server_keeps_its_new_release_until_another_upgrade(live: onethrone.Cluster) -> None:
+    def release() -> str:
+        return live.wait_until(lambda: release_of(live, "n3"), timeout_s=DEADLINE_S)
+
+    with live.fault("upgrade", "n3", version="2"):
+        assert release_of(live, "n3") == ""
+    assert (release(), release_of(live, "n2")) == ("release 2", "release 1")
+    live.kill("n3").heal()
+    assert release() == "release 2"
+    live.wait_until(lambda: live.status()["n3"].role == "follower", timeout_s=DEADLINE_S)
+    with pytest.raises(UsageError, match="thing-3"):
+        live.fault("upgrade", "n3", version="3")
+    live.fault("upgrade", "n3", version="1").heal()
+    assert release() == "release 1"
+    stops = [op.value for op in live.check().ops() if (op.f, op.type) == ("upgrade", "ok") and not op.value["effects"]]
+    new, old = (stop["evidence"]["n3"] for stop in stops)
+    assert (new["version"], old["version"]) == ("2", "1")
+    assert new["runs"] != old["runs"]
+
+
+def drawn(system: str, kind: str) -> list[Fault]:
+    plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(kinds=(kind,)))
+    return list(run_schedule.draw(plan, system_of(plan), set(BACKENDS)).schedule.faults)
+
+
+def test_a_storm_cuts_the_ports_of_its_own_system() -> None:
+    assert {fault.params["port"] for fault in drawn("etcd", "cut-port")} == {2380}
+
+
+@pytest.mark.parametrize(("system", "why"), [("onethrone", "no setting `version`"), ("etcd", "no release after etcd")])
+def test_a_storm_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
+    with pytest.raises(UsageError, match=why):
+        drawn(system, "upgrade")
+
+
+def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
+    plan, upgrade = Plan(system="zookeeper", hosts=LAB), Fault("f1", "upgrade", 1, 1, "all", params={"version": "3.9"})
+    schedule = Schedule(
+        seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(upgrade,)
+    )
+    capabilities = {host: {"releases": ""} for host in ensemble_of(plan).nodes}
+    with pytest.raises(UsageError, match="not fetched; unpack each"):
+        run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
+
+
+def test_the_weakest_claim_of_all_releases_holds(tmp_path: Path) -> None:
+    path = system_file(tmp_path)
+    path.write_text(SYSTEM + '[claims]\nconvergence = "{version}0s"\n')
+    plan = Plan(system=str(path), hosts=LAB)
+    old, new = (releases.system_at(plan, ensemble_of(plan), version) for version in ("1", "2"))
+    assert run_schedule.run_op_value(plan, old, ensemble_of(plan))["bounds"]["convergence_s"] == pytest.approx(
+        10, abs=1
+    )
+    assert run_schedule.run_op_value(plan, old, ensemble_of(plan), [new])["bounds"]["convergence_s"] == pytest.approx(
+        20, abs=1
+    )
+    releases.check_claims(new, releases.Release(old, {}, "1"))
+    with pytest.raises(UsageError, match="release 2 claims less"):
+        releases.check_claims(old, releases.Release(new, {}, "2"))
+
+
+@pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "cut-clients"), (2888, "they use 2380")])
+def test_a_port_that_no_peer_uses_gets_a_warning(tmp_path: Path, port: int, advice: str) -> None:
+    path = tmp_path / "port.toml"
+    path.write_text(f'[[fault]]\nkind = "partition"\ntargets = "leader"\nport = {port}\nfor = "9s"')
+    warnings = list(run_schedule.weaknesses(Plan(system="etcd", hosts=LAB, nemesis=NemesisPlan(schedule=str(path)))))
+    assert [advice in warning for warning in warnings] == [True] * bool(advice)
+
+
+@pytest.mark.parametrize(("targets", "refused"), [("leader", False), ("all", True)])
+def test_a_server_without_clients_counts_against_the_limit(targets: str, refused: bool) -> None:
+    schedule = Schedule(
+        seed=1,
+        servers=3,
+        duration_s=9.0,
+        warm_up_s=1.0,
+        majority_at_s=5.0,
+        full_recovery_at_s=7.0,
+        faults=(Fault("f1", "cut-clients", 1.0, 2.0, targets),),
+    )
+    assert bool(run_schedule.over_limits(Plan(hosts=LAB, nemesis=NemesisPlan(max_down=1)), schedule)) is refused

@@ -1,0 +1,259 @@
+"""The order of starts, services, and what the history has of the set-up."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone import api
+from onethrone.checker.history import read
+from onethrone.checker.schema import RunOp
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.runs.servers.startup import SetupFailed, StartOrder
+from onethrone.harness.systems import services
+from onethrone.harness.systems.containers import Container, HealthCheck, Volume
+from onethrone.systems import Ensemble, Node, ServerSpec, Startup
+from tests.support.lab_runs import latest_run, onethrone
+from tests.toys.claimant import Claimant, ClaimantSettings
+
+SERVED = ("run", "--system", "tests.toys.served:Served")
+HOSTS = ("n1", "n2", "n3")
+ENSEMBLE = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
+SYSTEM = Claimant(ClaimantSettings(), ENSEMBLE)
+
+
+def spec(name: str, **depends_on: Any) -> ServerSpec:
+    return services.service(("true",), "/run1", Startup(name=name, depends_on=depends_on))
+
+
+def schedule_that_kills(target: str, folder: Path) -> Path:
+    (path := folder / "kill.toml").write_text(f'[[fault]]\nkind = "kill"\ntargets = "{target}"\nat = 0.5\nfor = 1.5\n')
+    return path
+
+
+# ---- what is refused before a run ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("specs", "problem"),
+    [
+        ([spec("a", b="service_started"), spec("b", a="service_started")], "cycle.*: a -> b -> a"),
+        ([spec("a", db="service_started")], "a depends on 'db'"),
+        ([spec("a", n1="up")], "no condition 'up'"),
+        ([spec("n1")], "'n1' cannot name"),
+        ([spec("../a")], "'../a' cannot name"),
+        ([replace(spec("a"), startup=Startup(name="a", restart="often"))], "no restart policy 'often'"),
+    ],
+)
+def test_an_order_that_cannot_be_kept_is_refused(specs: list[ServerSpec], problem: str) -> None:
+    with pytest.raises(UsageError, match=problem):
+        services.check({"n1": SYSTEM.server("n1")}, specs)
+
+
+def test_a_fault_on_a_service_and_hosts_that_are_no_lab_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="a host for the service store"):
+        api.run(SERVED[-1], hosts="vms:3", results=tmp_path / "results")
+    with pytest.raises(UsageError, match="No fault can hit a service: store"):
+        api.run(
+            SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path / "results"
+        )
+
+
+def test_data_faults_are_refused_where_the_data_may_be_shared() -> None:
+    def why_not(*volumes: Volume) -> str:
+        return services.why_no_data_faults(replace(spec("a"), container=Container(image="a", volumes=volumes)))
+
+    shared = Volume(target="/both", name="both")
+    assert "/both" in why_not(shared)
+    assert not why_not(shared, Volume(target="/data"))
+    assert not why_not(replace(shared, read_only=True))
+
+
+def test_a_check_that_is_turned_off_is_none_and_another_runs_in_the_container() -> None:
+    def check_of(*test: str) -> HealthCheck | None:
+        container = Container(image="a", healthcheck=HealthCheck(test=test))
+        return services.health_check(replace(spec("a"), container=container), {})
+
+    assert check_of() is None
+    assert (found := check_of("ping", "me")) is not None
+    assert found.test[-3:] == ["exec", "ping", "me"]
+
+
+# ---- the order, and the history --------------------------------------------------------------------------------------
+
+
+class Run:
+    """Three servers and the service `job` on n4, then `more` services, without hosts.  The run began 100 s ago."""
+
+    def __init__(
+        self, folder: Path, checked: Sequence[str] = (), more: Sequence[ServerSpec] = (), **depends_on: Any
+    ) -> None:
+        self.path = folder / "history.jsonl"
+        self.recorder = Recorder(self.path)
+        value = self.recorder.note("controller", "info", "run", run_value("a", 0, SYSTEM, ENSEMBLE), at=0).value
+        self.recorder.origin_ns -= 100 * 10**9
+        self.run_op = msgspec.convert(value, RunOp)
+        self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True))
+        specs = {host: spec(host, **depends_on) for host in HOSTS} | {"n4": spec("job")}
+        specs |= {f"n{number}": one for number, one in enumerate(more, 5)}
+        self.hosts = list(specs)
+        self.order = StartOrder(specs, self.hosts[3:], checked, self.monitor, lambda _: ["its last words"])
+        self.recorder.hold_reports()
+
+    def report(self, host: str, f: str, value: dict[str, Any], ago_s: float) -> None:
+        self.monitor.report(host, f, value, controller_ns=time.monotonic_ns() - round(ago_s * 1e9))
+
+    def boot(self, host: str, ago_s: float) -> None:
+        self.report(host, "started", {}, ago_s)
+        self.report(host, "state", {"role": "LOOKING"}, ago_s)
+
+    def elect(self, ago_s: float) -> None:
+        self.report("n1", "state", {"role": "LEADING", "leader": 1, "epoch": 1, "established": True}, ago_s)
+        for host in HOSTS[1:]:
+            self.report(host, "state", {"role": "FOLLOWING", "leader": 1, "epoch": 1}, ago_s)
+
+    def broken(self) -> list[str]:
+        self.order.end_setup(self.recorder, self.run_op)
+        self.recorder.note("controller", "info", "phase", {"phase": "calm"})
+        streams = {host: {"sent": 1, "received": 1} for host in HOSTS}
+        self.recorder.note("controller", "info", "end", {"streams": streams, **self.order.end_fields()})
+        self.recorder.close()
+        return check(self.path).broken
+
+
+def test_servers_that_wait_long_for_a_job_are_not_accused(tmp_path: Path) -> None:
+    run = Run(tmp_path)
+    for host in HOSTS:
+        run.boot(host, ago_s=60)
+    run.elect(ago_s=1)
+    assert run.broken() == []
+    assert run.order.end_fields()["setup_s"] >= 60
+
+
+@pytest.mark.parametrize(("exit_ago_s", "broken", "counted"), [(3.5, [], {"n2": 1}), (1.5, ["no-crash"], None)])
+def test_only_an_exit_before_a_server_first_joins_is_no_crash(
+    exit_ago_s: float, broken: list[str], counted: dict[str, int] | None, tmp_path: Path
+) -> None:
+    run = Run(tmp_path)
+    for host in HOSTS:
+        run.boot(host, ago_s=4)
+    if exit_ago_s < 2:
+        run.elect(ago_s=2)
+    run.report("n2", "stopped", {"how": "exit", "code": 1, "restarts": True}, exit_ago_s)
+    run.boot("n2", ago_s=1)
+    run.elect(ago_s=0.5)
+    assert run.broken() == broken
+    assert run.order.end_fields().get("setup_exits") == counted
+
+
+def test_the_first_exit_of_a_service_after_the_set_up_is_an_op(tmp_path: Path) -> None:
+    run, event = Run(tmp_path), {"event": "stopped", "how": "exit", "code": 1, "restarts": True}
+    run.order.on_event("n4", event)
+    run.order.end_setup(run.recorder, run.run_op)
+    run.recorder.note("controller", "info", "phase", {"phase": "calm"})
+    for _ in range(2):
+        run.order.on_event("n4", event)
+    run.recorder.close()
+    assert [op.f for op in read(run.path)] == ["run", "phase", "service-exited"]
+
+
+@pytest.mark.parametrize(
+    ("condition", "event", "problem"),
+    [
+        ("service_completed_successfully", {"event": "starved"}, "(?s)has completed, but .* within 0.05 s.*last words"),
+        ("service_healthy", {"event": "health", "status": "unhealthy", "output": "no"}, "too often.*printed: no"),
+        ("service_healthy", {"event": "stopped", "how": "exit", "code": 0}, "is healthy, but it exited with status 0"),
+    ],
+)
+def test_a_wait_in_vain_starts_no_server(condition: str, event: dict[str, Any], problem: str, tmp_path: Path) -> None:
+    run, started = Run(tmp_path, ["n4"], job=condition), list[str]()
+
+    def start(hosts: Sequence[str]) -> None:
+        started.extend(hosts)
+        run.order.on_event("n4", event)
+
+    with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match=problem):
+        run.order.start([*HOSTS, "n4"], start, 0.05)
+    assert started == ["n4"]
+
+
+def start_with_a_failing_job(run: Run) -> list[str]:
+    started = list[str]()
+
+    def start(hosts: Sequence[str]) -> None:
+        started.extend(hosts)
+        if "n4" in hosts:
+            run.order.on_event("n4", {"event": "stopped", "how": "exit", "code": 1, "last_lines": ["no internet"]})
+
+    with contextlib.closing(run.recorder):
+        run.order.start(run.hosts, start, 3600)
+    return started
+
+
+def test_a_service_that_no_server_depends_on_may_fail(tmp_path: Path) -> None:
+    run = Run(
+        tmp_path, more=[spec("charts", job="service_completed_successfully"), spec("ui", charts="service_started")]
+    )
+    assert start_with_a_failing_job(run) == [*HOSTS, "n4"]
+    assert run.order.end_fields()["services"] == {"job": {"host": "n4", "exits": 1, "last_line": "no internet"}}
+    run.order.refuse_failed()
+    with pytest.raises(SetupFailed, match="no first leader came, and the service job exited with status 1"):
+        run.order.refuse_failed(no_leader=True)
+
+
+def test_a_service_that_a_server_depends_on_through_another_may_not_fail(tmp_path: Path) -> None:
+    run = Run(tmp_path, more=[spec("store", job="service_started")], store="service_started")
+    with pytest.raises(SetupFailed, match=r"^the service job exited with status 1"):
+        start_with_a_failing_job(run)
+
+
+def test_nobody_waits_for_a_health_check_that_is_not_there(tmp_path: Path) -> None:
+    run = Run(tmp_path, job="service_healthy")
+    with contextlib.closing(run.recorder), pytest.raises(SetupFailed, match="has no health check"):
+        run.order.start([*HOSTS, "n4"], print, 3600)
+
+
+# ---- on a lab --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+def test_services_start_in_order_have_names_and_are_restarted(tmp_path: Path) -> None:
+    schedule = schedule_that_kills("n1", tmp_path)
+    result = onethrone(*SERVED, "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    assert result.returncode in (0, 2), result.stderr
+    run = latest_run(tmp_path)
+    first, *_, end = read(run)
+    assert list(first.value["ensemble"]) == list(HOSTS)
+    assert end.value["complete"], end.value
+    assert end.value["setup_exits"] == {"n2": 1}
+    store = {"host": "n4", "exits": 1, "restarted": True, "last_line": "told to go"}
+    assert end.value["services"] == {"store": store, "setup": {"host": "n5"}}
+    steps = ["setup has completed", "starting the service store", "store is healthy", "servers are started"]
+    assert [result.stderr.rindex(step) for step in steps] == sorted(map(result.stderr.rindex, steps))
+    assert (run / "services/setup/service.log").read_text() == "set up\n"
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+def test_a_job_that_fails_ends_the_run_with_its_last_lines(tmp_path: Path) -> None:
+    result = onethrone(*SERVED, "--hosts", "lab:3", "--set", "job=echo no certificate; exit 7", "--results", tmp_path)
+    assert result.returncode == 254, result.stderr
+    assert "the service setup exited with status 7" in result.stderr
+    assert "    no certificate\n" in result.stderr
+    assert check(latest_run(tmp_path)).valid == "unknown"
+    assert not [
+        op for op in read(latest_run(tmp_path)) if op.process == "nemesis" or (op.process, op.f) == ("n1", "started")
+    ]
