@@ -1,7 +1,7 @@
 """The built-in promises, and the types of their violations (docs/judging.md, "What must hold").
 
-Each module in `MODULES` declares one promise (`checker.promises.interface`).  They are imported when a function here
-is first called.  That keeps commands quick to start, and lets them choose the compiled checker first.  So call none of
+Each module in `MODULES` declares one promise (`checker.interface`).  They are imported when a function here
+is first called.  That keeps commands quick to start.  So call none of
 these functions while a module is being imported.
 
 Names and codes also come from files, which another version or a custom promise may have written.  So every function
@@ -21,7 +21,7 @@ from typing import get_args
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.promises.interface import Category, PartOf, Promise, ViolationType
+from onethrone.checker.interface import Category, Promise, ViolationType
 from onethrone.checker.results import Severity
 
 MODULES = (
@@ -38,6 +38,7 @@ MODULES = (
     "promises.gray_failures",
     "promises.stepping_down",
     "promises.availability",
+    "promises.catch_up",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",
@@ -98,7 +99,7 @@ def claimed_as(name: str) -> str:
     """Returns the promise that a system claims, or disclaims, for this one: usually itself."""
     if (promise := promises().get(name)) is None:
         return name
-    return promise.check.promise if isinstance(promise.check, PartOf) else promise.claimed_with or name
+    return promise.claimed_with or name
 
 
 def is_opt_in(name: str) -> bool:

@@ -11,7 +11,7 @@ The rules:
 1.  The op `run` names the run's custom promises.  One that is not checked makes the verdict unknown.
 2.  A failed `assert` is a violation.  Any other exception is unknown, but earlier violations still count.
 3.  A promise raises `NotTested` if the history has nothing for it to judge.
-4.  Violations are withdrawn if lines are missing from the history, or after a disk has lost synced data.
+4.  A violation is in doubt if lines are missing from the history.
 5.  In a fast run, violations are unconfirmed (`checker.fast_runs`), unless the function has `rests_on_timing = False`.
 
 The checker imports nobody's code: the caller passes the functions in.
@@ -26,12 +26,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from onethrone.checker import fast_runs, inconclusive, results, synonyms
+from onethrone.checker import results, synonyms
+from onethrone.checker.facts.fact import Proof
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, unprefixed
-from onethrone.checker.promises.interface import Violations
 from onethrone.checker.results import Reason, Result
-from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import RunOp
 
 MESSAGE_MAX = 1000
@@ -40,7 +41,7 @@ OPS_MAX = 100
 COUNTED_MAX = 100_000
 """A promise is stopped after this many violations."""
 
-LINES_MISSING = Reason("lines-missing", "ops are missing")
+RESTS_ON: tuple[Proof, ...] = ("presence", "lines")
 
 
 @dataclass(frozen=True)
@@ -123,51 +124,37 @@ def description_of(code: Any) -> str:
     return _one_line(inspect.cleandoc(getattr(code, "__doc__", None) or "").partition("\n\n")[0])
 
 
-def judge(
-    promises: CustomPromises, ops: Iterable[Op], run: RunOp, facts: RunFacts, end: int, lines_missing: bool
-) -> dict[str, Result]:
+def judge(promises: CustomPromises, ops: Iterable[Op], table: Table) -> dict[str, Result]:
     """Returns the results of these promises, and of those that the run names.
 
     Args:
         promises: What is at hand.
         ops: The history in the order of the file, with plain values.  It is read at least once for each function.
-        run: The value of the first op.
-        facts: The run's faults.
-        end: The time of the last op, in nanoseconds.  A violation without ops is dated there.
-        lines_missing: Whether lines were removed from the history.
+        table: The run's table.
     """
-    by_name = {name: not_checked(name, "it was not loaded; `onethrone check` does that") for name in run.promises}
+    by_name = {name: not_checked(name, "it was not loaded; `onethrone check` does that") for name in table.run.promises}
     for name, promise in promises.items():
-        if isinstance(promise, Result):
-            by_name[name] = promise
-            continue
-        by_name[name] = result = _run(name, promise, _Ops(ops), run, end)
-        inconclusive.withdraw_after_lost_sync(result, facts)
-        if lines_missing and result.violations:
-            result.unknown = [*result.unknown, results.withdrawn(result.violations[0], LINES_MISSING)]
-            result.valid, result.violations, result.more_violations = "unknown", [], 0
-        if getattr(promise, "rests_on_timing", True):
-            fast_runs.withhold(result, run)
+        by_name[name] = promise if isinstance(promise, Result) else _run(name, promise, _Ops(ops), table)
     return by_name
 
 
-def _run(name: str, function: PromiseFunction, ops: Iterable[Op], run: RunOp, end: int) -> Result:
-    violations, reasons, untested = Violations(name), [], ""
+def _run(name: str, function: PromiseFunction, ops: Iterable[Op], table: Table) -> Result:
+    findings, reasons, untested = Findings(table, name, getattr(function, "rests_on_timing", True)), [], ""
     try:
         outcome = function(ops)
         for violation in () if outcome is None else _iterable(outcome):
-            violations.append(_converted(violation, name, run, end))
-            if violations.count == COUNTED_MAX:
+            findings.append(_converted(violation, name, table.run, table.last_time), RESTS_ON)
+            if findings.count == COUNTED_MAX:
                 break
     except NotTested as error:
         untested = _one_line(str(error)) or "the history has nothing for it to judge"
     except AssertionError as error:
-        violations.append(_converted(Violation(describe_error(error)), name, run, end))
+        findings.append(_converted(Violation(describe_error(error)), name, table.run, table.last_time), RESTS_ON)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - also sys.exit(), pytest.fail() and pytest.skip()
         reasons.append(Reason("promise-failed", f"it raised {describe_error(error)}"))
-    result = violations.result({}, reasons, untested)
+    result = findings.result({}, reasons, untested)
     result.description = description_of(function)
     return result
 

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, Violation
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, name_servers
@@ -65,6 +65,15 @@ def damage_of(results: Sequence[Result], words: Vocabulary) -> list[Damage]:
         damage.append(Damage(_sentence(Phrases(violations, by_name[promise], words)), code, number))
         number += len(violations)
     return damage
+
+
+def describe_causes(damage: Sequence[Violation]) -> str:
+    """Names the data faults behind this damage: "the wipe of n2 (f1)", or "4 data faults on n2"."""
+    causes = {(fault["fault"], fault["f"], host) for one in damage for fault in one.faults for host in fault["hosts"]}
+    names, kinds, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
+    if len(names) == 1:
+        return f"the {kinds[0]} of {join_with_and(hosts)} ({names[0]})"
+    return f"{len(names)} data faults on {join_with_and(hosts)}"
 
 
 def fault_damage_of(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> list[str]:

@@ -5,7 +5,7 @@ The model.  In a *failover*, a verified fault takes the leader away, and another
 The rules:
 
 1.  Among servers, a fault takes the leader away if it leaves the leader in no healthy majority.  The failover is
-    complete when such a majority has another leader.  `checker.leases.takeover` has the rule for a lease.
+    complete when such a majority has another leader.  `checker.leases.figures` has the rule for a lease.
 2.  A leader that comes back, crashes by itself, is asked to step down or is removed makes no failover.
 3.  A failover counts only if `convergence` or `takeover` is judged, since no bound applies otherwise.
 4.  Without a failover, a run with `default_faults` is unknown.  Any other run says so in its headline.
@@ -18,8 +18,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import Op
+from onethrone.checker.facts import sizes
+from onethrone.checker.facts.conditions import NOBODY, certain_majority, conditions, converged, leaders
+from onethrone.checker.facts.table import Table
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import RunOp
 
@@ -28,40 +29,26 @@ CODES: Final = frozenset({NO_FAILOVER, NO_BOUND, "lead-never-moved", "no-long-fa
 """The codes of the reasons that a run can have merely because it judged no failover."""
 
 
-class FailoverCounter:
-    """Counts the failovers of the group whose state is `cluster`."""
-
-    def __init__(self, cluster: ClusterState) -> None:
-        self.count = 0
-        self._cluster = cluster
-        self._leaders_at_invoke: dict[str, int] = {}
-        """By fault whose start has no answer yet.  Sets of hosts are bit sets, as in `checker.fault_effects`."""
-        self._deposed = 0
-        """The leaders that a fault took away, and that nobody has replaced yet."""
-
-    def note_start(self, op: Op) -> None:
-        """Processes an op of the start of a fault."""
-        cluster, fault = self._cluster, op.value
-        if op.type == "invoke":
-            leaders = self._leaders_at_invoke[fault.fault] = self._leaders()
-            if not (fault.effects_after or fault.cuts_clients or fault.met_nothing):  # a request, such as to step down
-                self._deposed &= ~leaders
-            return
-        leaders = self._leaders_at_invoke.pop(fault.fault, 0) & cluster.voter_set.voters
-        is_verified = op.type == "ok" and fault.effects_after & cluster.fault_state.verified
-        if is_verified and leaders and not leaders & cluster.health.verified.connected:
-            self._deposed = leaders
-
-    def note_converged(self) -> None:
-        """Records that a healthy majority has a leader now."""
-        cluster = self._cluster
-        if self._deposed and cluster.fault_state.phase != "end":
-            leaders = self._leaders() & cluster.health.connected
-            self.count += bool(leaders & ~self._deposed)
-            self._deposed = 0 if leaders else self._deposed
-
-    def _leaders(self) -> int:
-        return sum(self._cluster.effects.down[host] for host in self._cluster.leaders())
+def among_servers(table: Table) -> int:
+    """Returns the number of failovers in a group."""
+    healthy_leaders = leaders(table).combine(
+        certain_majority(table), lambda hosts, majority: hosts & majority.hosts if majority else NOBODY
+    )
+    settled = healthy_leaders.where() & converged(table, "recorded", "recorded")
+    deposed: dict[int, frozenset[str]] = {}  # by the time at which a healthy majority next has a leader
+    for fault in table.faults:
+        before = leaders(table).at(fault.since - 1) or leaders(table).at(fault.since)
+        if not (fault.value.effects or fault.value.cuts_clients):  # a request, such as to step down
+            time = settled.first_from(fault.since)
+            deposed[time] = deposed.get(time, NOBODY) - before
+        elif fault.started and fault.disturbs_servers and sizes.large_effects(table.root, fault):
+            now = conditions(table, "sure").at(fault.started.time)
+            if before & now.voters and not (now.expected and before & now.expected.hosts):
+                time = settled.first_from(fault.started.time)
+                deposed[time] = deposed.get(time) or before
+    return sum(
+        bool(old and healthy_leaders.at(time) - old) for time, old in deposed.items() if time < table.shutdown_at
+    )
 
 
 def _promise(run: RunOp) -> str:

@@ -7,7 +7,7 @@ usual places, and the shorter ones in `fast_bounds`.  The rules:
 1.  A violation that rests on no timing counts at any speed.
 2.  A promise of liveness is judged by the user's own bound.  A wait that misses only the fast bound is listed, and
     breaks nothing.  The nemesis holds its faults during such a wait (`ConvergenceWatch.is_late`).
-3.  Any other violation that rests on timing (`Promise.rests_on_timing`) is *unconfirmed*.  It makes the run unknown,
+3.  Any other violation that rests on timing is *unconfirmed*.  It makes the run unknown,
     and counts only if a repeat at the user's own settings shows it again.
 
 Example: etcd's bound for convergence is 11 s, and 2 s with its timeouts divided by 10.
@@ -21,20 +21,8 @@ from collections.abc import Collection, Sequence
 
 from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Violation, format_duration, withdrawn
+from onethrone.checker.results import Result, Violation, format_duration
 from onethrone.checker.schema import RunOp
-
-UNCONFIRMED = "unconfirmed"
-"""The code of the reason that rule 3 gives."""
-
-
-def withhold(result: Result, run: RunOp) -> None:
-    """Applies rule 3, in place, to the result of a promise that rests on timing."""
-    if run.speedup == 1 or not (result.judged and result.violations):
-        return
-    cause = Reason(UNCONFIRMED, f"the timeouts were divided by {run.speedup:g}")
-    result.unknown = [withdrawn(result.violations[0], cause), *result.unknown]
-    result.valid, result.unconfirmed, result.violations, result.more_violations = "unknown", result.violations, [], 0
 
 
 def may_have_missed(results: Collection[Result], run: RunOp) -> bool:

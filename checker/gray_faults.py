@@ -10,9 +10,10 @@ The model.  In a violation's `faults`, each fault that leaves a member or link g
 
 A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
 
-1.  It covers a violation whose `faults` come from `with_gray`, if it matches a gray fault that had begun when the bound
+1.  It covers a violation whose `faults` come from `beside`, if it matches a gray fault that had begun when the bound
     ran out.  The run stays valid, and its summary begins with the outage.
-2.  It does not cover an outage that goes on for more than the bound after the last such fault has ended.
+2.  It does not cover an outage that goes on for more than the bound after the last such fault has ended.  If only
+    the harsh reading does, or that fault was never verified, the run is unknown.
 3.  A history from before these rules could list no limit.  So such a violation only makes it unknown.
 
 >>> fault = {"fault": "f1", "f": "flap", "class": "bad link", "links": [["n1", "n2"], ["n2", "n1"]], "role": "leader"}
@@ -22,73 +23,91 @@ A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 import msgspec
 
-from onethrone.checker.fault_effects import Effects
-from onethrone.checker.fault_state import ActiveFault
-from onethrone.checker.intervals import FOREVER
-from onethrone.checker.member_record import REMOVED_SERVER, Removal
+from onethrone.checker.facts import members, sizes
+from onethrone.checker.facts.conditions import Majority, conditions
+from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Doubt, Fact
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Violation, withdrawn
+from onethrone.checker.results import Reason, Violation
 from onethrone.checker.schema import KnownLimit, RunOp
+from onethrone.checker.waits import Wait
 
+REMOVED_SERVER = "removed server"
 KNOWN_LIMIT = "known-limit"
 """The `excuse` of a violation that a known limit covers.  The fault that matches is then the first of its `faults`."""
 
 TOO_OLD = Reason("old-history", "this history is from before gray faults were judged")
+MAY_BE_LIMIT = Reason("in-doubt", "it is unclear whether the fault of a known limit was active all that time")
 
 LINKS_NAMED_MAX = 3
 _ON_HOSTS = {"clock": "skewed clock", "disk": "bad disk", "data": "bad disk", "cpu": "throttled CPU"}
 
 
-class GrayFault(NamedTuple):
-    """A fault that leaves a member or link gray, with those of its `effects` that do."""
-
-    fault: ActiveFault
-    effects: int
-    leaders: tuple[str, ...]
-    """The servers that led when it began."""
-
-    def is_active(self, since: int, until: int) -> bool:
-        """Whether it was active at some time between these, in ns."""
-        return self.fault.since <= until and self.fault.until >= since
-
-    def fields(self, layout: Effects) -> dict[str, Any]:
-        """Returns it as one of a violation's `faults`."""
-        fault, value, effects = self.fault, self.fault.value, layout.to_tuples(self.effects)
-        links = sorted({(effect[2], effect[1]) for effect in effects if len(effect) == 3})
-        if fault.has_names:  # from the host that asked
-            name, links = "wrong name", sorted((to, sender) for sender, to in links)
-        elif (kind := min(effects)[0]) == "drops":
-            name = "partial partition" if all((to, sender) in links for sender, to in links) else "one-way cut"
-        else:
-            name = _ON_HOSTS.get(kind, "bad link" if value.port is None else "bad port")
-        optional = {
-            "members": sorted({effect[1] for effect in effects if len(effect) == 2}),
-            "links": [list(link) for link in links],
-            "shape": value.shape,
-            "port": value.port,
-            "until": fault.until != FOREVER and fault.until,
-        }
-        role = "follower" if set(value.targets or fault.hosts).isdisjoint(self.leaders) else "leader"
-        plain = {"fault": value.fault, "f": fault.f, "hosts": fault.hosts, "surely": True, "class": name, "role": role}
-        return plain | {key: field for key, field in optional.items() if field}
+def doubts(table: Table, majority: Majority, since: int, until: int) -> Iterator[Doubt]:
+    """Applies rule 3 to a span of time, in ns."""
+    if majority.gray and table.run.known_limits is None:
+        yield Doubt(TOO_OLD, ("wait",), since, until)
 
 
-Gray = GrayFault | Removal
-"""What can be gray beside a healthy majority."""
+def beside(table: Table, wait: Wait) -> list[dict[str, Any]]:
+    """Returns what was gray beside the majority before the bound of a wait ran out, as a violation's `faults`."""
+    span, now = (wait.since, wait.overdue_at + 1), conditions(table, "sure").at(wait.overdue_at)
+    if now.majority is None or not now.majority.is_gray:
+        return []
+    near, gray = now.within_reach(now.majority.hosts), []
+    for fault in (fault for fault in table.faults if fault.since < wait.until and wait.since < fault.until):
+        effects = [
+            fact
+            for fact, extent in sizes.large_effects(table.root, fault).items()
+            if fact.kind in (*SLOWING, *ON_LINKS, "data") and {fact.host, fact.peer or fact.host} <= near
+            if extent.may.overlapping(*span)
+        ]
+        if effects:
+            gray.append(_fields(table, fault, effects))
+    return [*gray, *(_removal(table, host, wait.overdue_at) for host in sorted(now.majority.lingering))]
 
 
-def with_gray(
-    faults: list[dict[str, Any]], gray: Iterable[Gray], layout: Effects, since: int, overdue_at: int
-) -> list[dict[str, Any]]:
-    """Returns a violation's `faults`, led by the `gray` ones that were active between these times, in ns."""
-    culprits = [one.fields(layout) for one in gray if one.is_active(since, overdue_at)]
-    names = {culprit["fault"] for culprit in culprits}
-    return [*culprits, *(fault for fault in faults if fault["fault"] not in names)]
+def _fields(table: Table, fault: Fault, effects: list[Fact]) -> dict[str, Any]:
+    value, kind = fault.value, min(effects).kind
+    links = sorted({(fact.peer, fact.host) for fact in effects if fact.peer})
+    if any(fact.kind in ("name", "names") for fact in effects):  # from the host that asked
+        name, links = "wrong name", sorted((to, sender) for sender, to in links)
+    elif kind == "drops":
+        name = "partial partition" if all((to, sender) in links for sender, to in links) else "one-way cut"
+    else:
+        name = _ON_HOSTS.get(kind, "bad link" if value.port is None else "bad port")
+    optional = {
+        "members": sorted({fact.host for fact in effects if not fact.peer}),
+        "links": [list(link) for link in links],
+        "shape": value.shape,
+        "port": value.port,
+        "until": fault.until if fault.until < FOREVER else None,
+    }
+    role = _role(table, value.targets or value.hosts, fault.since)
+    plain = {"fault": fault.name, "f": fault.f, "hosts": value.hosts, "surely": fault.started is not None}
+    return plain | {"class": name, "role": role} | {key: field for key, field in optional.items() if field}
+
+
+def _removal(table: Table, host: str, time: int) -> dict[str, Any]:
+    changes = members.changes(table)
+    removals = [op for op in changes.invokes.values() if (op.value.action, op.value.host) == ("remove", host)]
+    op = max(removals, key=lambda op: (op.time <= time, op.value.change not in changes.failed, op.time))
+    change, role = op.value, _role(table, [host], op.time)
+    kind = next((fault.f for fault in table.faults if fault.name == change.fault), op.f)
+    plain = {"fault": change.fault or change.change, "f": kind, "hosts": [host], "surely": True}
+    return plain | {"class": REMOVED_SERVER, "role": role, "members": [host], "change": change.change}
+
+
+def _role(table: Table, hosts: Iterable[str], time: int) -> str:
+    leading = table.when("leads", "established", of=frozenset(hosts)).recorded
+    return "leader" if leading.touches(time, time) else "follower"
 
 
 def describe(faults: Iterable[Mapping[str, Any]], briefly: bool = False) -> str:
@@ -121,7 +140,8 @@ def name_limit(outage: Violation) -> str:
     """Names the known limit that covers an outage: "partition (deaf) of the leader"."""
     limit = limit_of(outage.faults[0])
     details = ", ".join(filter(None, [limit.shape, f"port {limit.port}" if limit.port else ""]))
-    return f"{limit.kind}{f' ({details})' * bool(details)} of {'the' if limit.role == 'leader' else 'a'} {limit.role}"
+    kind = f"{limit.kind} ({details})" if details else limit.kind
+    return f"{kind} of {'the' if limit.role == 'leader' else 'a'} {limit.role}"
 
 
 def to_toml(limit: KnownLimit) -> str:
@@ -130,32 +150,32 @@ def to_toml(limit: KnownLimit) -> str:
     return "{ " + ", ".join(f"{key} = {msgspec.json.encode(value).decode()}" for key, value in fields.items()) + " }"
 
 
-def apply_limits(result: Result, run: RunOp) -> None:
-    """Moves the violations that a known limit covers to `result.known_limits`.  The others get the line to add."""
-    standing = []
-    for violation in result.violations:
-        gray = [fault for fault in violation.faults if "class" in fault]
-        listed = [fault for fault in gray if limit_of(fault) in (run.known_limits or ())]
-        if run.known_limits is None and any(fault["class"] != REMOVED_SERVER for fault in gray):
-            result.unknown = [*result.unknown, withdrawn(violation, TOO_OLD)]
-        elif any(_covers(fault.get("until", FOREVER), violation) for fault in listed):
-            unlisted = [fault for fault in gray if fault not in listed]
-            violation.message += f"; no known limit lists {describe(unlisted)}" if unlisted else ""
-            violation.excuse = KNOWN_LIMIT
-            violation.faults = [*listed, *(fault for fault in violation.faults if fault not in listed)]
-            result.known_limits = [*result.known_limits, violation]
-        else:
-            if gray and not listed:
-                line = f"known_limits = [{to_toml(limit_of(gray[0]))}]"
-                violation.message += f"; if you accept that, add this at the top of the plan or the system file: {line}"
-            standing.append(violation)
-    if len(standing) < len(result.violations):
-        result.violations = standing
-        if not standing:
-            if result.more_violations:
-                result.unknown = [*result.unknown, Reason("too-many", "there were too many outages to judge them all")]
-            result.valid, result.more_violations = "unknown" if result.unknown else True, 0
+def apply_limits(outage: Violation, run: RunOp) -> bool:
+    """Returns whether a known limit covers an outage, and marks it so.  Otherwise its message gets the line to add."""
+    gray = [fault for fault in outage.faults if "class" in fault]
+    listed = _listed(outage, run)
+    if any(_covers(fault, outage) for fault in listed):
+        if unlisted := [fault for fault in gray if fault not in listed]:
+            outage.message += f"; no known limit lists {describe(unlisted)}"
+        outage.excuse = KNOWN_LIMIT
+        outage.faults = [*listed, *(fault for fault in outage.faults if fault not in listed)]
+    elif gray and not listed:
+        line = f"known_limits = [{to_toml(limit_of(gray[0]))}]"
+        outage.message += f"; if you accept that, add this at the top of the plan or the system file: {line}"
+    return outage.excuse == KNOWN_LIMIT
 
 
-def _covers(ended: int, violation: Violation) -> bool:
-    return (violation.until or 0) - ended <= violation.numbers["bound_s"] * 1e9
+def doubt_of_limits(outage: Violation, run: RunOp, harsh_until: int) -> Reason | None:
+    """Applies rule 2 to an outage that may have lasted until this time, in ns."""
+    covering = [fault for fault in _listed(outage, run) if _covers(fault, outage)]
+    is_sure = any(fault["surely"] and _covers(fault, outage, harsh_until) for fault in covering)
+    return MAY_BE_LIMIT if covering and not is_sure else None
+
+
+def _listed(outage: Violation, run: RunOp) -> list[dict[str, Any]]:
+    return [fault for fault in outage.faults if "class" in fault and limit_of(fault) in (run.known_limits or ())]
+
+
+def _covers(fault: Mapping[str, Any], outage: Violation, until: int = 0) -> bool:
+    ended: int = fault.get("until", FOREVER)
+    return max(until, outage.until or 0) - ended <= outage.numbers["bound_s"] * 1e9

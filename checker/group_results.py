@@ -103,6 +103,7 @@ def merge(promise: str, results: Mapping[str, Result], labels: Mapping[str, str]
         bool(judged),
         any(result.tested for result in (judged or results).values()),
         known_limits=known_limits[:VIOLATIONS_MAX],
+        fault_damage=_merge_violations({group: result.fault_damage for group, result in results.items()}, labels),
         name_outages=name_outages[:VIOLATIONS_MAX],
     )
 

@@ -11,19 +11,20 @@ outage is what you came to see.  So a promise lists a *name outage* in `Result.n
 
 The first two count from `NOTICED` times the failure detection, or from the bound if that is shorter.  They show what
 happened together, and prove no cause.
-
-Memory: at most `VIOLATIONS_MAX` outages of a group.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from onethrone.checker import wrong_names
-from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker import account
+from onethrone.checker.facts import names
+from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, conditions, parties
+from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import plural
-from onethrone.checker.results import VIOLATIONS_MAX, Result, Violation, format_duration, seconds
+from onethrone.checker.results import Result, Violation, format_duration, seconds
 
 WRONG_NAME: Final = "wrong-name"
 """The `excuse` of a name outage."""
@@ -38,76 +39,56 @@ _RANKS: Final = ("no-leader", "no-takeover", "not-serving", "exit", "left-out")
 def name_outage(
     promise: str, code: str, what: str, servers: Sequence[str], faults: list[dict[str, Any]], span: tuple[int, int]
 ) -> list[Violation]:
-    """Returns an outage in this time, in ns; or none if `faults`, from `WrongNames.causes`, is empty.
+    """Returns an outage in this time, in ns; or none if `faults`, from `names.causes`, is empty.
 
     `what` begins its message: "n2 exited".
     """
     since, until = span
     length = f" for {format_duration(seconds(until - since))}" if until > since else ""
-    message = f"{what}{length}, when {wrong_names.describe(faults)}"
+    message = f"{what}{length}, when {names.describe(faults)}"
     outage = Violation(promise, message, [], list(servers), faults, since, since, until, code, excuse=WRONG_NAME)
     outage.numbers = {"duration_s": seconds(until - since)}
     return [outage] if faults else []
 
 
-class NameOutages:
-    """Finds the outages `no-leader` and `left-out` of the group whose state is `cluster`, given its bound."""
-
-    def __init__(self, cluster: ClusterState, bound_ns: int) -> None:
-        self._cluster = cluster
-        self._least_ns = min(bound_ns, NOTICED * cluster.run.detection_ns)
-        self._since: dict[tuple[int, str], int] = {}
-        """When each open outage began, by its majority and its server.  The server is "" if there is no leader."""
-        self._long: list[tuple[int, str, tuple[int, int]]] = []
-        """The same for those that are over, with their times."""
-
-    def outages(self) -> list[Violation]:
-        """Returns the outages, after the last op.  Only the end of a fault tells which names were looked up."""
-        return [outage for members, host, span in self._long for outage in self._outage(members, host, span)]
-
-    def update(self, is_over: bool = False) -> None:
-        """Call it after each op, and at the end of the history."""
-        cluster = self._cluster
-        if not cluster.fault_state.names.is_watching:
-            return
-        current = [] if is_over or cluster.fault_state.phase == "end" else self._current()
-        for (members, host), since in self._since.items():
-            has_ended = cluster.now - since > self._least_ns and (members, host) not in current
-            if has_ended and len(self._long) < VIOLATIONS_MAX and self._outage(members, host, (since, cluster.now)):
-                self._long.append((members, host, (since, cluster.now)))
-        self._since = {key: self._since.get(key, cluster.now) for key in current}
-
-    def _current(self) -> list[tuple[int, str]]:
-        cluster = self._cluster
-        effects, fault_state = cluster.effects, cluster.fault_state
-        possible = fault_state.possible & fault_state.but_for_names()
-        healthy = cluster.with_state & ~effects.unhealthy(possible) & ~cluster.recovering
-        members = cluster.voter_set.majority(possible, fault_state.sure & possible, cluster.health.offline, healthy)
-        if not members or "convergence" in cluster.run.unjudged:
-            return []
-        if not cluster.has_leader():
-            return [(members, "")]
-        followers = max(cluster.followers.values(), key=lambda hosts: (hosts & members).bit_count())
-        return [(members, host) for host in effects.hosts_in(members & cluster.voter_set.settled & ~followers)]
-
-    def _outage(self, majority: int, host: str, span: tuple[int, int]) -> list[Violation]:
-        cluster, members = self._cluster, self._cluster.effects.hosts_in(majority)
-        faults, leader = cluster.fault_state.names.causes(members, *span), cluster.run.words.leader
-        if not host:
-            return name_outage("convergence", "no-leader", f"there was no {leader}", members, faults, span)
-        own = [one for one in faults if host in one["asked"] or any(host in named for named in one["asked"].values())]
-        return name_outage("convergence", "left-out", f"{host} followed no {leader}", [host], own, span)
+def of_leaders(table: Table) -> Iterator[Violation]:
+    """Yields the outages `no-leader` and `left-out` of a group."""
+    if not names.wrong_times(table.root) or "convergence" in table.run.unjudged:
+        return
+    run, led = table.run, account.led(table)
+    least_ns, end = min(run.convergence_ns, NOTICED * run.detection_ns), min(table.shutdown_at, table.last_time)
+    for since, until, hosts in conditions(table, "may").map(_but_for_names).within(table.started_at, end):
+        members = sorted(hosts, key=run.sid)
+        for span in (span for span in led.gaps(since, until) if span[1] - span[0] > least_ns):
+            faults = names.causes(table, hosts, *span)
+            yield from name_outage(
+                "convergence", "no-leader", f"there was no {run.words.leader}", members, faults, span
+            )
+        for host in members:
+            for span in (span for span in _left_out(table, host).within(since, until) if span[1] - span[0] > least_ns):
+                faults = [one for one in names.causes(table, hosts, *span) if _involves(one, host)]
+                yield from name_outage(
+                    "convergence", "left-out", f"{host} followed no {run.words.leader}", [host], faults, span
+                )
 
 
-def name_causes(result: Result, cluster: ClusterState) -> None:
-    """Adds to each violation the names that were wrong in its time, in place."""
-    names = cluster.fault_state.names
-    for violation in result.violations if names.is_watching else ():
-        span = (violation.since or violation.time, violation.until or violation.time)
-        if causes := {cause["fault"]: cause for cause in names.causes(cluster.run.ensemble, *span)}:
-            violation.message += f"; meanwhile, {wrong_names.describe(causes.values())}"
-            active = [causes.pop(fault["fault"], {}) | fault for fault in violation.faults]
-            violation.faults = [*active, *causes.values()]
+def _but_for_names(now: Conditions) -> Hosts:
+    majority = now.without(fact for fact in now.facts if fact.kind in ("name", "names")).majority
+    return majority.hosts if majority and not majority.gray else NOBODY
+
+
+@derived
+def _left_out(table: Table, host: str) -> Intervals:
+    largest = parties(table, "recorded").map(lambda now: max((hosts for _, hosts in now), key=len, default=NOBODY))
+    return (
+        account.led(table)
+        - largest.where(lambda hosts: host in hosts)
+        - table.when("undecided", "joining", of=host).may
+    )
+
+
+def _involves(fault: dict[str, Any], host: str) -> bool:
+    return any(host == asker or host in named for asker, named in fault["asked"].items())
 
 
 def listed(results: Collection[Result]) -> list[Violation]:

@@ -19,9 +19,13 @@ While a change of members is undecided, a quorum may be one under every possible
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from typing import Generic, TypeVar
+
+Id = TypeVar("Id", int, str)
+"""What names a server: its sid, or its host."""
 
 
-class Quorum:
+class Quorum(Generic[Id]):
     """The quorum rule of an ensemble.
 
     Args:
@@ -33,17 +37,17 @@ class Quorum:
 
     def __init__(
         self,
-        voters: Collection[int],
-        groups: Iterable[Collection[int]] = (),
-        weights: Mapping[int, int] | None = None,
-        undecided: Collection[int] = (),
+        voters: Collection[Id],
+        groups: Iterable[Collection[Id]] = (),
+        weights: Mapping[Id, int] | None = None,
+        undecided: Collection[Id] = (),
     ) -> None:
-        self.voters = frozenset(voters)
-        self.undecided = frozenset(undecided)
-        self.groups = [frozenset(group) & self.voters for group in groups]
-        self.weights = dict(weights or {})
+        self.voters: frozenset[Id] = frozenset(voters)
+        self.undecided: frozenset[Id] = frozenset(undecided)
+        self.groups: list[frozenset[Id]] = [frozenset(group) & self.voters for group in groups]
+        self.weights: dict[Id, int] = dict(weights or {})
 
-    def is_quorum(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Iterable[Id]) -> bool:
         """Whether `sids` surely contain a quorum.  Duplicates, observers and unknown sids do not count."""
         present = self.voters.intersection(sids)
         if not self.groups:
@@ -52,7 +56,7 @@ class Quorum:
         agreed = [group for group in weighted if 2 * self._weight(group & present) > self._weight(group)]
         return 2 * len(agreed) > len(weighted)
 
-    def may_be_quorum(self, sids: Iterable[int]) -> bool:
+    def may_be_quorum(self, sids: Iterable[Id]) -> bool:
         """Whether `sids` contain a quorum of some possible configuration."""
         if not self.undecided:
             return self.is_quorum(sids)
@@ -70,7 +74,7 @@ class Quorum:
         costs = sorted(self._failures_to_break(group) for group in self.groups if self._weight(group) > 0)
         return sum(costs[: (len(costs) + 1) // 2]) - 1
 
-    def _failures_to_break(self, group: Collection[int]) -> int:
+    def _failures_to_break(self, group: Collection[Id]) -> int:
         total = remaining = self._weight(group)
         lost = 0
         for weight in sorted((self.weights.get(sid, 1) for sid in group), reverse=True):
@@ -80,5 +84,5 @@ class Quorum:
             lost += 1
         return lost
 
-    def _weight(self, sids: Iterable[int]) -> int:
+    def _weight(self, sids: Iterable[Id]) -> int:
         return sum(self.weights.get(sid, 1) for sid in sids)

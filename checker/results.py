@@ -25,8 +25,8 @@ NOT_TESTED = "not-tested"
 VIOLATIONS_MAX = 100
 """Maximum number of violations listed for a promise.  The rest are only counted."""
 
-VIOLATIONS_PER_DATA_FAULT = 4
-"""Room for what one server forgets, for each of the two ops of a data fault's start."""
+UNCONFIRMED = "unconfirmed"
+"""The reason code of a finding that counts only if it comes back at the user's own timeouts."""
 
 
 class Violation(msgspec.Struct, omit_defaults=True):
@@ -95,6 +95,10 @@ class Result(msgspec.Struct):
     """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
     unconfirmed: list[Violation] = []
     """The violations that would count, if the timeouts had not been divided (`checker.fast_runs`)."""
+    limits: list[Violation] = []
+    """The overlaps that no lease could have prevented.  `results.json` has them with the verdict."""
+    fault_damage: list[Violation] = []
+    """The findings that data faults explain.  `results.json` has them with the verdict."""
     name_outages: list[Violation] = []
     """What wrong names have cost (`checker.name_outages`).  `Verdict.name_outages` leaves out the repetitions."""
 
@@ -127,12 +131,6 @@ class Result(msgspec.Struct):
     def violation_count(self) -> int:
         """The number of violations, listed or not."""
         return len(self.violations) + self.more_violations
-
-
-def withdrawn(violation: Violation, cause: Reason) -> Reason:
-    """Returns the reason that replaces a violation which `cause` puts in doubt.  It has the code of `cause`."""
-    message = f"not counted as a violation, because {cause.message}: {violation.message}"
-    return Reason(cause.code, message, tuple(violation.servers))
 
 
 def not_reported(promise: str, reason: str) -> Result:

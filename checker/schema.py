@@ -1,18 +1,17 @@
 """The values of ops as types: the tables of docs/history.md in Python.
 
-`checker.parsing` converts the values in a file to these types.  The checkers ignore fields that are not named here.
+`checker.facts.parsing` converts the values in a file to these types.  It ignores fields that are not named here.
 """
 
 from __future__ import annotations
 
+import re
 import signal
-from functools import cached_property
 from typing import Annotated, Any, Literal
 
 import msgspec
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.fault_effects import Effects
 from onethrone.checker.imported import Imported
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.quorums import Quorum
@@ -40,6 +39,13 @@ CLIENT_TIMEOUT_S = 2.0
 LABEL_MAX = 300
 """Maximum length of a group's label."""
 
+ABORT_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGABRT)
+PANIC = re.compile(
+    r"panic: |fatal error: |thread '[^']*' (\(\d+\) )?panicked at |(#\s+)?SIG(SEGV|BUS|ILL|FPE|ABRT)\b"
+    r"|(Aborted|Segmentation fault)( \(core dumped\))?$"
+)
+"""How Go, Rust, the JVM and a shell log an abort.  An uncaught exception is none: that is how many programs give up."""
+
 RESERVED_NAMES = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
@@ -47,20 +53,26 @@ RESERVED_NAMES = ("controller", "nemesis")
 class InvalidValue(Exception):
     """An op's value does not match what its `f` requires.  The message names the field."""
 
-    index = -1
-    """The index of the op, if the error was raised for a client's op."""
+    def __init__(self, message: str, index: int | None = None) -> None:
+        super().__init__(message)
+        self.index = index
+        """The index of the op, if it is known."""
 
 
 class ServerEntry(msgspec.Struct):
     """One server of the ensemble.  Participants vote.  ZooKeeper's observers and the candidates for a lease do not."""
 
     sid: int
-    role: Literal["participant", "observer", "candidate", "spare"] = "participant"
+    role: Literal["participant", "observer", "candidate", "spare", "service"] = "participant"
     """Its role at the start.  A spare is no member and does not run, until a change adds it (`checker.membership`)."""
     system: str = ""
     """The server's system, in an ensemble that mixes several."""
     uses: list[str] | None = None
     """For a candidate, the servers of the store whose addresses it has.  None means all."""
+    name: str = ""
+    """For a service, what people call it."""
+    used_by: list[str] | None = None
+    """For a service, the hosts that depend on it.  None means all servers."""
     logged: bool = True
     """False for a server of an imported history that only the others' logs mention."""
 
@@ -94,7 +106,7 @@ class Bounds(msgspec.Struct):
 
 
 class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.wrong_names`).
+    """How long a wrong name can outlast its fault in a system's processes, in seconds (`checker.facts.names`).
 
     The defaults are the longest of the common runtimes, so a system that states nothing is not accused of them.
     """
@@ -159,6 +171,11 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         return round(self.grace_s * 1e9)
 
     @property
+    def tail_ns(self) -> int:
+        """The longest time for which a correct candidate may act on a lease that it has lost."""
+        return max(self.duration_ns, self.grace_ns)
+
+    @property
     def tolerance_ns(self) -> int:
         """`tolerance_s` in nanoseconds."""
         return round(self.tolerance_s * 1e9)
@@ -181,7 +198,7 @@ class KnownLimit(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     """None for a fault that hits all ports."""
 
 
-class RunOp(msgspec.Struct, dict=True):
+class RunOp(msgspec.Struct):
     """The value of `run`, the first op: the ensemble and its bounds (docs/history.md, "run")."""
 
     ensemble: dict[str, ServerEntry]
@@ -218,6 +235,8 @@ class RunOp(msgspec.Struct, dict=True):
     """The run gives up on a host that has been silent for twice this time."""
     complete_reports: bool | None = None
     """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
+    stated_binding_reports: bool | None = msgspec.field(default=None, name="binding_reports")
+    """Use `binding_reports`."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
     assumptions: list[str] = []
@@ -236,6 +255,10 @@ class RunOp(msgspec.Struct, dict=True):
     """Use `strict_epochs`."""
     durable_epochs: bool = False
     """Whether a leader stores its role, and so may resume its epoch after a restart."""
+    survives_power_cut: bool = False
+    """Whether the system claims that its servers can lose all that they have not synced."""
+    services: dict[str, ServerEntry] = {}
+    """The hosts with the role `service`.  A file has them in `ensemble`, and here that keeps only the other hosts."""
     vocabulary: Vocabulary | None = None
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
@@ -246,11 +269,17 @@ class RunOp(msgspec.Struct, dict=True):
     """Custom promises: name -> where its function is.  The checkers never load one."""
     workload: str = ""
     """Where the custom client class is, if one took the place of ours."""
+    writes: list[str] | None = None
+    """The names of that workload's writes.  None means the customary ones (`checker.facts.clients`)."""
     faults_known: bool = True
     """False if faults may have been active that the history does not have.  Few promises can then be judged."""
     imported: Imported | None = None
     """None unless the history was made from logs."""
     schema: int = SCHEMA
+
+    def __post_init__(self) -> None:
+        self.services = self.services | {host: one for host, one in self.ensemble.items() if one.role == "service"}
+        self.ensemble = {host: one for host, one in self.ensemble.items() if one.role != "service"}
 
     @property
     def election(self) -> ElectionKind:
@@ -272,6 +301,35 @@ class RunOp(msgspec.Struct, dict=True):
     def strict_epochs(self) -> bool:
         """Whether the system claims that no leader ever resumes its epoch.  ZAB does, unless the run says otherwise."""
         return self.words.zab if self.stated_strict_epochs is None else self.stated_strict_epochs
+
+    @property
+    def binding_reports(self) -> bool:
+        """Whether a server has stored or sent each vote and durable epoch that it reports.  A log may be ahead."""
+        stated = self.stated_binding_reports
+        return self.complete_reports is not False if stated is None else stated
+
+    @property
+    def convergence_ns(self) -> int:
+        """The bound of `convergence`.  In a history that does not state it, it follows from ZooKeeper's settings.
+
+        Servers notice a loss in `sync_limit` ticks, and have each other's votes after one notification interval.  The
+        three steps of discovery and synchronization take at most `init_limit` ticks each.  A second is for busy hosts.
+        """
+        if self.bounds.convergence_s is not None:
+            return round(self.bounds.convergence_s * 1e9)
+        ticks = 3 * self.settings.init_limit + self.settings.sync_limit
+        return (ticks * self.settings.tick_ms + self.settings.max_notification_interval_ms + 1000) * 1_000_000
+
+    @property
+    def stepping_down_ns(self) -> int:
+        """The bound of `stepping-down`.  In a history that does not state it, it follows from ZooKeeper's settings.
+
+        A leader gives up on a follower after either limit, and counts its followers once in each whole tick.
+        """
+        if self.bounds.stepping_down_s is not None:
+            return round(self.bounds.stepping_down_s * 1e9)
+        ticks = max(self.settings.init_limit, self.settings.sync_limit) + 2
+        return (ticks * self.settings.tick_ms + 1000) * 1_000_000
 
     @property
     def boot_ns(self) -> int:
@@ -300,11 +358,6 @@ class RunOp(msgspec.Struct, dict=True):
         """The hosts that compete for the lease, in the order of their sids."""
         return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
 
-    @cached_property
-    def effects(self) -> Effects:
-        """The bit layout for fault effects on this ensemble."""
-        return Effects(self.ensemble)
-
     def at_fast_bounds(self) -> RunOp:
         """Returns the run as if its divided timeouts were the user's own settings."""
         if (fast := self.fast_bounds) is None:
@@ -326,9 +379,7 @@ class RunOp(msgspec.Struct, dict=True):
             host: ServerEntry(server.sid, "participant" if host in members else "observer")
             for host, server in self.ensemble.items()
         }
-        run = msgspec.structs.replace(self, ensemble=ensemble, quorum=QuorumRule("majority"), groups=None)
-        run.effects = self.effects  # that of the fault ops, which all groups share
-        return run
+        return msgspec.structs.replace(self, ensemble=ensemble, quorum=QuorumRule("majority"), groups=None)
 
     def sid(self, host: str) -> int:
         """Returns the id of the host's server.
@@ -336,13 +387,13 @@ class RunOp(msgspec.Struct, dict=True):
         Raises:
             KeyError: The host is not in the ensemble.
         """
-        return self.ensemble[host].sid
+        return (self.ensemble.get(host) or self.services[host]).sid
 
     def host(self, sid: int | None) -> str:
         """The host of `sid`, or `server SID` if it is not in the ensemble."""
         return next((h for h, s in self.ensemble.items() if s.sid == sid), f"server {sid}")
 
-    def quorums(self) -> Quorum:
+    def quorums(self) -> Quorum[int]:
         """Returns the ensemble's quorum rule."""
         weights = {int(sid): weight for sid, weight in self.quorum.weights.items()}
         groups = self.quorum.groups.values() if self.quorum.kind == "hierarchical" else ()
@@ -367,6 +418,14 @@ class Granted(msgspec.Struct, gc=False):
 
     epoch: Count
     to: int | Literal["nobody"]
+
+    def keeps(self, earlier: Granted) -> bool:
+        """Whether it may follow the other as a server's last vote."""
+        return self.epoch > earlier.epoch or (self.epoch == earlier.epoch and earlier.to in ("nobody", self.to))
+
+    def contradicts(self, other: Granted) -> bool:
+        """Whether the two give one epoch to different servers."""
+        return not self.keeps(other) and not other.keeps(self)
 
 
 class GroupOp(msgspec.Struct):
@@ -400,6 +459,21 @@ class LeaderEvidence(msgspec.Struct, gc=False):
     newleader_acks: list[int] | dict[int, Any] | None = None
     own: Any = None
     """Its own current epoch and last zxid when it was elected."""
+
+    def acked_histories(self) -> dict[int, list[int]]:
+        """Returns the known pairs of `epoch_acks` by sid, if they can be compared with `own`."""
+        if not _is_pair(self.own) or not isinstance(self.epoch_acks, dict):
+            return {}
+        return {sid: ack for sid, ack in self.epoch_acks.items() if _is_pair(ack)}
+
+    @property
+    def shows_histories(self) -> bool:
+        """Whether it has the leader's own pair, and room for those of the others."""
+        return _is_pair(self.own) and isinstance(self.epoch_acks, dict)
+
+
+def _is_pair(value: Any) -> bool:
+    return type(value) is list and len(value) == 2 and type(value[0]) is type(value[1]) is int
 
 
 class State(msgspec.Struct, gc=False, kw_only=True):
@@ -436,6 +510,12 @@ class State(msgspec.Struct, gc=False, kw_only=True):
         return self.established is True and self.role == "LEADING"
 
     @property
+    def highest_epoch(self) -> int:
+        """The highest epoch in any of its fields; 0 if there is none."""
+        granted = 0 if self.granted is None else self.granted.epoch
+        return max(self.epoch or 0, self.accepted_epoch or 0, self.current_epoch or 0, self.seen_epoch or 0, granted)
+
+    @property
     def has_joined(self) -> bool:
         """Whether it leads, follows or observes, in phase `broadcast` or an unknown one."""
         if self.role == "LOOKING" or self.phase not in (None, "broadcast"):
@@ -449,7 +529,7 @@ class State(msgspec.Struct, gc=False, kw_only=True):
 
 
 class StatusAnswer(msgspec.Struct):
-    """The value of `status`: a server's reply to a status request.  Only `checker.cross_check` uses it."""
+    """The value of `status`: a server's reply to a status request.  Only `checker.witnesses` uses it."""
 
     role: Role
     leader: int | None = None
@@ -498,7 +578,7 @@ class Started(msgspec.Struct):
 
 
 class Stopped(msgspec.Struct):
-    """The value of `stopped`: the server's process has exited."""
+    """The value of `stopped`: the server's process has exited.  Also that of `child-exited`."""
 
     how: str | None = None
     code: int | None = None
@@ -513,6 +593,13 @@ class Stopped(msgspec.Struct):
     """The kinds of fault during which the system declares this exit to be its design."""
     restarts: bool = False
     """Whether its restart policy starts it again.  That explains nothing."""
+    program: str = ""
+    """The name of a child's program."""
+
+    @property
+    def last_words(self) -> str:
+        """The line that is most likely to say why it ended; or nothing."""
+        return str(self.reason or next(iter(self.last_lines), ""))
 
     @property
     def signal_number(self) -> int | None:
@@ -530,6 +617,18 @@ class Stopped(msgspec.Struct):
     def is_graceful(self) -> bool:
         """Whether it ended as a server does that is asked to stop."""
         return (self.how, self.code) == ("exit", 0) or self.signal_number == signal.SIGTERM
+
+    @property
+    def is_abort(self) -> bool:
+        """Whether it died of a signal that a bug raises, or failed with a panic in its log."""
+        has_panicked = any(map(PANIC.match, [self.last_words, *self.last_lines]))
+        return self.signal_number in ABORT_SIGNALS or (has_panicked and not (self.is_graceful or self.is_sigkill))
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether it is known to have ended in a way that neither a stop nor a kill brings about."""
+        is_known = self.how == "exit" or self.signal_number is not None or self.is_abort
+        return is_known and not (self.is_graceful or self.is_sigkill)
 
     def describe(self) -> str:
         """How it ended, as a predicate: "exited with status 2", "died of SIGSEGV"."""
@@ -549,6 +648,11 @@ class Stored(msgspec.Struct, gc=False):
     accepted_epoch: Count | None = None
     current_epoch: Count | None = None
     granted: Granted | None = None
+
+    @property
+    def highest_epoch(self) -> int:
+        """The highest epoch in any of its fields; 0 if there is none."""
+        return max(self.accepted_epoch or 0, self.current_epoch or 0, self.granted.epoch if self.granted else 0)
 
 
 class Healed(msgspec.Struct):
@@ -579,7 +683,7 @@ class Recovered(msgspec.Struct):
 
 
 class Size(msgspec.Struct, frozen=True, gc=False):
-    """How much a fault disturbs each link, clock or disk that it hits (`checker.fault_sizes`)."""
+    """How much a fault disturbs each link, clock or disk that it hits (`checker.facts.sizes`)."""
 
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
     """The share of the packets that it loses."""
@@ -623,20 +727,6 @@ class FaultOp(msgspec.Struct, gc=False):
     moved: list[str] = []
     """The hosts that get another address.  Others may remember the old one, even if the name follows at once."""
     evidence: dict[str, Any] | None = None
-    effects_after: int = msgspec.field(default=0, name="*after")
-    """The fault's effects after this step, as a set of the run's `effects`."""
-    has_effects: bool = msgspec.field(default=False, name="*listed")
-    """Whether the op listed its effects."""
-    has_evidence: bool = msgspec.field(default=False, name="*shown")
-    """Whether the op had evidence.  Parsing drops `effects` and `evidence` themselves."""
-    met_nothing: bool = msgspec.field(default=False, name="*idle")
-    """Whether every host has counted 0 packets, syncs or lookups at the fault's stop."""
-    kept: dict[str, str] | None = msgspec.field(default=None, name="*kept")
-    """The files in which a power cut may have left unsynced data, each with the reason."""
-    asks: dict[str, list[str]] | None = msgspec.field(default=None, name="*asks")
-    """Its effect `names`: by host, the hosts whose names are wrong for it."""
-    looked_up: dict[str, list[str]] | None = msgspec.field(default=None, name="*met")
-    """At its stop: by host, the names whose lookups it has met.  A host that does not say is missing."""
 
 
 class Stream(msgspec.Struct):
@@ -680,10 +770,17 @@ class Members(msgspec.Struct, frozen=True):
     learners: tuple[str, ...] = ()
 
 
-class ServiceExit(msgspec.Struct):
-    """The value of `service-exited`: the first time that a service exited by itself after the set-up."""
+class ServiceEvent(msgspec.Struct):
+    """The value of `service-exited` and `service-started`: the service of this name has failed, or runs again."""
 
     service: str
+
+
+class Connected(msgspec.Struct):
+    """The value of `connected`: a host was first seen with a connection `to` the host of a service."""
+
+    host: str
+    to: str
 
 
 class ServiceEnd(msgspec.Struct, omit_defaults=True):
@@ -712,7 +809,7 @@ class End(msgspec.Struct):
     latency: dict[str, Any] = {}
     """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
     services: dict[str, ServiceEnd] = {}
-    """By name, what ran beside the servers (`checker.services`)."""
+    """By name, what ran beside the servers (`checker.facts.services`)."""
     setup_s: Bound = 0
     """How long servers ran before the time at which the history has their first reports."""
     setup_exits: dict[str, int] = {}
@@ -720,26 +817,6 @@ class End(msgspec.Struct):
     stopping_at: Count | None = None
     """The run time, in ns, at which the run began to stop its servers."""
 
-
-SORTED_TYPES: tuple[type, ...] = (
-    Phase,
-    End,
-    State,
-    Started,
-    Stopped,
-    Stored,
-    Healed,
-    Repaired,
-    Starved,
-    Recovered,
-    Reconfigure,
-    Members,
-    FaultOp,
-)
-"""The value types of the ops that are sorted by time."""
-
-CANDIDATE_TYPES: tuple[type, ...] = (Act, Lead, Want)
-"""The value types of the ops that only candidates report.  They are sorted too, and change no cluster state."""
 
 UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom"})
 """The `f` of host ops that change no state, and so are not sorted."""

@@ -7,18 +7,17 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog, failovers, name_outages
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.damage import damage_of, fault_damage_of, worst_first
+from onethrone.checker import catalog, failovers, name_outages, tcp_backoff
+from onethrone.checker.damage import damage_of, describe_causes, fault_damage_of, worst_first
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.history import History
+from onethrone.checker.facts import starvation
+from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.inconclusive import FAULTS_UNKNOWN
+from onethrone.checker.interface import Promise
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.promises.interface import Promise
 from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
-from onethrone.checker.run_facts import RunFacts
 from onethrone.checker.schema import UNSORTED_REPORTS, Bound, End, RunOp
+from onethrone.checker.vacuity import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, PromiseSummary
 
@@ -93,13 +92,19 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         return cls(run.impossible_faults | (end.impossible_faults if end else {}), promises)
 
     @property
+    def claimable(self) -> dict[str, str]:
+        """The `promises` that are worth a mention: a claim or a pattern of the user's could make them testable."""
+        internal = [name for name, promise in catalog.promises().items() if "internals" in promise.needs]
+        return {name: why for name, why in self.promises.items() if name not in internal}
+
+    @property
     def sentence(self) -> str:
         """The names in one sentence; empty if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
         'Could not be tested: the fault delay; the promises votes and stored.'
         """
-        lists = "; ".join(filter(None, [_named("fault", self.faults), _named("promise", self.promises)]))
+        lists = "; ".join(filter(None, [_named("fault", self.faults), _named("promise", self.claimable)]))
         return lists and f"Could not be tested: {lists}."
 
     @property
@@ -107,7 +112,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         """A line for each reason, such as "the faults delay and reorder: WHY"."""
         return [
             f"{_named(noun, [name for name in reasons if reasons[name] == why])}: {why}"
-            for noun, reasons in (("fault", self.faults), ("promise", self.promises))
+            for noun, reasons in (("fault", self.faults), ("promise", self.claimable))
             for why in dict.fromkeys(reasons.values())
         ]
 
@@ -140,8 +145,7 @@ def summarize(
     results: Mapping[str, Result],
     untestable: Untestable,
     reasons: Sequence[Reason],
-    facts: RunFacts,
-    run: RunOp,
+    table: Table,
     limits: Sequence[Violation] = (),
 ) -> Summary:
     """Puts the verdict into sentences.
@@ -151,11 +155,10 @@ def summarize(
         results: The result of every promise, by name.
         untestable: The faults and the promises that the run could not test.
         reasons: Why the verdict is unknown; not empty if it is.
-        facts: The run's faults.
-        run: The value of the first op.
+        table: The run's table.
         limits: The overlaps that no lease could have prevented.
     """
-    words = run.words
+    run, words = table.run, table.run.words
     summaries = _summaries(valid, results, words, limits)
     unclaimed, outages = _broken_unclaimed(results), known_limits(results.values())
     if valid is False:
@@ -163,13 +166,13 @@ def summarize(
     elif valid == "unknown":
         head = _one_part(_describe_unknown(reasons, results, words))
     else:
-        head = _summarize_valid(run, results, _describe_held(summaries), facts)
+        head = _summarize_valid(table, results, _describe_held(summaries))
     if valid is not True and run.faults_known:
         head = head._replace(text=f"{head.text} Under test: {run.subject}.")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [promise.remark(summary) for promise, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
-    parts += [_describe_own(results), _describe_kept(facts.kept)]
+    parts += [_describe_own(results), _describe_idle(table), _describe_kept(kept_unsynced(table))]
     parts += [describe_untested(results.values()), untestable.sentence]
     if unclaimed:
         parts.append(f"Also, {_describe_unclaimed(unclaimed)}: {unclaimed[0].violations[0].message}.")
@@ -201,6 +204,24 @@ def describe_untested(results: Collection[Result]) -> str:
     """Returns a sentence on the promises that the run happened not to exercise; or nothing."""
     untested = ", ".join(result.name for result in results if result.status == "not tested")
     return untested and f"Not tested: {untested}."
+
+
+def _describe_idle(table: Table) -> str:
+    idle = [fault.f for fault in table.faults if fault.started and fault.met_nothing]
+    return (
+        f"{plural(len(idle), 'fault')} met nothing, and did not count: {', '.join(sorted(set(idle)))}." if idle else ""
+    )
+
+
+def kept_unsynced(table: Table) -> dict[str, str]:
+    """Returns the files in which a power cut may have left unsynced data, each with the reason."""
+    kept = {}
+    for host, own in (item for fault in table.faults if fault.started for item in fault.started.value.evidence.items()):
+        if isinstance(own, dict) and "unmodeled" in own:
+            kept[f"any file of {host}"] = str(own["unmodeled"])
+        elif isinstance(own, dict) and isinstance(own.get("kept"), dict):
+            kept |= {name: str(why) for name, why in own["kept"].items()}
+    return kept
 
 
 def _describe_kept(kept: Mapping[str, str]) -> str:
@@ -247,13 +268,14 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     return f"Unknown: {finding}. Logs do not say which faults were active, so they never prove a cluster valid."
 
 
-def _summarize_valid(run: RunOp, results: Mapping[str, Result], held: Sequence[str], facts: RunFacts) -> Summary:
+def _summarize_valid(table: Table, results: Mapping[str, Result], held: Sequence[str]) -> Summary:
     """The headline has the subject, its failovers, and whatever qualifies the verdict."""
+    run, kinds = table.run, [fault.f for fault in effective_faults(table)]
     unclaimed, count = _broken_unclaimed(results), failovers.count(run, results)
     tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
     outcome = f"{run.subject} broke no {'claimed ' * bool(unclaimed)}promise{tested}"
     outcome += f"; {_describe_unclaimed(unclaimed)}" if unclaimed else ""
-    faults = f"{plural(sum(facts.verified.values()), 'verified fault')} of {plural(len(facts.verified), 'kind')}"
+    faults = f"{plural(len(kinds), 'verified fault')} of {plural(len(set(kinds)), 'kind')}"
     headline = f"Valid: {outcome}"
     details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no claimed promise was broken'}."
     if outages := known_limits(results.values()):
@@ -267,7 +289,7 @@ def _describe_unclaimed(unclaimed: Sequence[Result]) -> str:
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
-    """Returns a sentence on `MemberRecord.counts`, so that a run of refusals does not pass for a test; or nothing.
+    """Returns a sentence on `Changes.counts`, so that a run of refusals does not pass for a test; or nothing.
 
     >>> describe_changes({"decided": 2, "failed": 1, "undecided": 0})
     'Changes of membership: 2 took effect, 1 failed.'
@@ -319,15 +341,6 @@ def _describe_own(results: Mapping[str, Result]) -> str:
     return f"Your promise{'s' * (len(held) > 1)} {join_with_and(held)} held." if held else ""
 
 
-def describe_causes(damage: Sequence[Violation]) -> str:
-    """Names the data faults behind this damage: "the wipe of n2 (f1)", or "4 data faults on n2"."""
-    causes = {(fault["fault"], fault["f"], host) for one in damage for fault in one.faults for host in fault["hosts"]}
-    names, kinds, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
-    if len(names) == 1:
-        return f"the {kinds[0]} of {join_with_and(hosts)} ({names[0]})"
-    return f"{len(names)} data faults on {join_with_and(hosts)}"
-
-
 def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
     """Returns sentences on the damage that data faults did; or nothing."""
     if not damage:
@@ -348,16 +361,9 @@ def _summarize_invalid(results: Sequence[Result], words: Vocabulary) -> Summary:
     return Summary(text, f"Invalid: {' '.join(damage[:in_headline])}", "")
 
 
-def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:
-    """Returns sentences about anything unusual that breaks no promise.
-
-    Args:
-        history: The file, read to its end.
-        cluster: The state after the last op.
-        unknown_f: The number of ops with each `f` that the checkers do not parse.
-    """
-    sentences = [*history.notes, *cluster.run.assumptions]
-    sentences += cluster.fault_state.starvation.notes(cluster.now, cluster.run.candidates)
+def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
+    """Returns sentences about anything unusual that breaks no promise.  `unknown_f` counts the unparsed ops."""
+    sentences = [*table.run.assumptions, *starvation.notes(table), *tcp_backoff.notes(table.faults)]
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
             sentences.append(f"{plural(count, 'op')} with f {f!r}, which the checkers ignore")

@@ -1,13 +1,17 @@
 """The verdict: all promises over one history (docs/judging.md, "The verdict").
 
-`check(path)` streams the history and returns a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
+`check(path)` turns the history into a table of facts, judges each promise on it, and returns
+ a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
 "unknown".  Invalid beats unknown, and unknown beats valid.  A run that tested too little is unknown, never valid
-(`checker.inconclusive`).
+(`checker.vacuity`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import contextlib
+import gc
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,28 +22,24 @@ from onethrone.checker import (
     custom,
     failovers,
     fast_runs,
-    gray_faults,
     group_results,
-    inconclusive,
     name_outages,
-    services,
     summary,
-    wrong_names,
+    vacuity,
 )
-from onethrone.checker.cross_check import SuspectedViolation, SuspectingChecker, cross_check
 from onethrone.checker.damage import Damage, damage_of, worst_first
-from onethrone.checker.dispatch import Dispatcher
-from onethrone.checker.election_kinds import THROUGH_LEASE, ElectionKind
-from onethrone.checker.fast_decoder import FastDecoder
-from onethrone.checker.forgetting.damage import FaultDamage
+from onethrone.checker.election_kinds import ElectionKind
+from onethrone.checker.facts import clients, members, names, services
+from onethrone.checker.facts.forgetting import damage as fault_damage
+from onethrone.checker.facts.loading import load, tabulate
+from onethrone.checker.facts.table import Table
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
-from onethrone.checker.promises import no_crash
-from onethrone.checker.promises.availability import Availability
-from onethrone.checker.promises.convergence import Convergence
-from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.history.custom import note_text
+from onethrone.checker.interface import Promise
+from onethrone.checker.reported_errors import ReportedError, ReportedErrors
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -107,13 +107,14 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def valid_among_many(self) -> Valid:
-        """What it counts as in a campaign or a sweep, where another run may supply the failover that it lacks."""
-        is_only_lack = not self.failovers and all(reason.code in failovers.CODES for reason in self.unknown)
+        """What it counts as in a campaign or a sweep, where another run may supply a failover or a change."""
+        lacks = {vacuity.NO_CHANGE.code, *(() if self.failovers else failovers.CODES)}
+        is_only_lack = all(reason.code in lacks for reason in self.unknown)
         return True if self.valid == "unknown" and self.unknown and is_only_lack else self.valid
 
     @property
     def account_s(self) -> dict[str, float]:
-        """The seconds in each state of the account of time (`checker.time_account`), added up over all groups."""
+        """The seconds in each state of the account of time (`checker.account`), added up over all groups."""
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
@@ -158,7 +159,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     @property
     def names_text(self) -> str:
         """Sentences on the names that were wrong at the worst violation, and on `name_outages`; or nothing."""
-        causes = next((wrong_names.describe(violation.faults) for violation in self.worst_first), "")
+        causes = next((names.describe(violation.faults) for violation in self.worst_first), "")
         return " ".join(filter(None, [causes and f"Meanwhile, {causes}.", name_outages.describe(self.name_outages)]))
 
     @property
@@ -210,6 +211,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
+            del plain["limits"], plain["fault_damage"]
             for name in ("description", "known_limits", "unconfirmed", "name_outages"):
                 if not plain[name]:
                     del plain[name]
@@ -239,154 +241,103 @@ def check(
         HistoryError: The history cannot be read or is malformed.  The error names file and line.
     """
     history = read(path)
-    return build_verdict(_dispatched(history, on_progress), history, history, promises)
-
-
-def _dispatched(
-    history: History, on_progress: Callable[[float], None] | None = None, at_fast_bounds: bool = False
-) -> Dispatcher:
-    """Returns a dispatcher that has been fed the whole history.  Raises HistoryError."""
-    try:
-        dispatcher = Dispatcher(inconclusive.find_horizon(history), at_fast_bounds=at_fast_bounds)
-    except OSError as error:
-        why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
-        raise HistoryError(history.path, None, why) from None
     history.on_progress = on_progress
-    for ops in history.chunks():
-        had_run = dispatcher.run is not None
-        try:
-            dispatcher.feed(ops)
-        except InvalidValue as error:
-            raise HistoryError(history.path, history.line_of(dispatcher.error_index), str(error)) from None
-        del ops  # while they are in the processor's cache
-        if not had_run and dispatcher.run is not None:
-            history.decode_lines = FastDecoder(dispatcher.run).decode_lines
-    history.on_progress = None  # later passes would start over
-    if dispatcher.run is None:
-        raise HistoryError(history.path, None, "there is no op in it")
-    return dispatcher
+    try:
+        with contextlib.nullcontext() if promises else _gc_paused():  # custom promises may make any garbage
+            verdict = judge(load(history), history.path, History(history.path), promises)
+    except InvalidValue as error:
+        line = None if error.index is None else history.line_of(error.index)
+        raise HistoryError(history.path, line, str(error)) from None
+    verdict.notes[:0] = history.notes
+    return verdict
 
 
-def _fast_misses(history: History, run: RunOp, results: dict[str, Result]) -> list[Violation]:
-    """Judges the history of a fast run once more, by its fast bounds, if a wait may have missed them."""
-    if not fast_runs.may_have_missed(results.values(), run):
-        return []
-    again = read(history.path)
-    by_fast_bounds = build_verdict(_dispatched(again, at_fast_bounds=True), again, again)
-    return fast_runs.misses(by_fast_bounds.results, results.values())
+@contextlib.contextmanager
+def _gc_paused() -> Iterator[None]:
+    """A table only grows, so the garbage collector would walk it again and again, and find nothing."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
-def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
-    suspects: dict[str | None, list[tuple[SuspectedViolation, int]]] = {
-        name: [
-            (suspect, checker.bound_ns)
-            for checker in group.checkers.values()
-            if isinstance(checker, SuspectingChecker)
-            for suspect in checker.close()
-        ]
-        for name, group in dispatcher.by_group.items()
-    }
-    if any(suspects.values()):
-        clusters = {name: group.cluster for name, group in dispatcher.by_group.items()}
-        cross_check(ops, suspects, dispatcher.written_group, clusters)
+def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.CustomPromises | None = None) -> Verdict:
+    """Returns the verdict on a run's table.
 
-
-def _note_missing(dispatcher: Dispatcher, run: RunOp, history: History) -> list[Reason]:
-    """Notes in `dispatcher.facts` what the history lacks, and returns the reasons for unknown that follow from it."""
-    facts, late, cluster = dispatcher.facts, dispatcher.order.late, dispatcher.cluster
-    assert cluster is not None
-    idle = run.effects.hosts_in(cluster.members.idle(cluster.fault_state))
-    facts.gaps, reasons = inconclusive.missing_events(
-        run, idle, facts.end, history.missing, late, dispatcher.unreadable, dispatcher.why_unreadable
+    Args:
+        table: From `checker.facts.loading.load`.
+        path: Where its history is, for the record.
+        ops: That history, for the custom promises to read.
+        promises: The custom promises.
+    """
+    run = table.run
+    results, by_group = check_promises(table, catalog.promises_of(run.election).values())
+    reasons = list(vacuity.reasons(table, results))
+    results |= custom.judge(promises or {}, ops, table)
+    judged = [result for result in results.values() if result.decides]
+    # A server that died is often the cause of the other reasons, so the summary begins with it.
+    reasons = sorted([*reasons, *_reasons_of(judged)], key=lambda reason: reason.promise != "no-crash")
+    valid = combine(result.valid for result in judged)
+    is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_JUDGED])  # else this advice misleads
+    if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
+        reasons.insert(0, failovers.why_none(run))
+    verdict = Verdict(
+        valid="unknown" if valid is True and reasons else valid,
+        summary="",
+        unknown=reasons,
+        results=list(results.values()),
+        notes=[],
+        run=_about_run(table, path),
+        counts=_counts(table),
+        groups=group_results.group_verdicts(by_group, _labels(table)),
+        words=run.words,
+        limits=[limit for result in results.values() for limit in result.limits],
+        fault_damage=fault_damage.listed(table, results.values()),
+        untestable=Untestable.of(run, results.values(), table.end),
+        speedup=run.speedup,
+        fast_misses=_fast_misses(table, results),
+        subject=run.subject,
+        failovers=failovers.count(run, results),
+        kept_unsynced=summary.kept_unsynced(table),
     )
-    reasons += cluster.members.reasons()
-    facts.impaired = inconclusive.impaired_hosts(run, facts.end)
-    return [*([] if run.faults_known else [inconclusive.FAULTS_UNKNOWN]), *reasons, *facts.impaired.values()]
+    _add_sentences(verdict, table, results)
+    return verdict
 
 
-def _read_again(dispatcher: Dispatcher, run: RunOp, ops: Iterable[Op]) -> FaultDamage | None:
-    """Makes the further passes that this history needs.  Returns None if no fault changed a server's data."""
-    assert dispatcher.cluster is not None
-    assert dispatcher.clients is not None
-    dispatcher.clients.excuse_outsiders()
-    damage = FaultDamage(dispatcher, ops, dispatcher.facts.gaps) if dispatcher.cluster.data_faults() else None
-    if dispatcher.clients.lost():
-        dispatcher.clients.find_proofs(ops)
-    if run.complete_reports is False:
-        _cross_check(dispatcher, ops)
-    checkers = dispatcher.by_group[dispatcher.written_group].checkers
-    availability, convergence = checkers.get("availability"), checkers.get("convergence")
-    if isinstance(availability, Availability) and isinstance(convergence, Convergence):
-        availability.examine(ops, convergence)
-    return damage
+def check_promises(
+    table: Table, promises: Iterable[Promise]
+) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
+    """Returns the results of these promises by name: for the whole run, and for each group."""
+    promises = list(promises)
+    by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
+    for promise in promises:
+        for own in table.groups.values() if promise.per_group else [table]:
+            by_group[own.group][promise.name] = _check(promise, own)
+    return group_results.merge_all([promise.name for promise in promises], by_group, _labels(table)), by_group
 
 
-def _finish_group(
-    dispatcher: Dispatcher, run: RunOp, group: str | None, damage: FaultDamage | None
-) -> dict[str, Result]:
-    """Returns one group's results by promise, less the violations that are in doubt."""
-    finished, cluster = dispatcher.finish(group), dispatcher.by_group[group].cluster
-    results, voters = {}, cluster.members.all_voters
-    for name, promise in catalog.promises_of(run.election).items():
-        if promise.needs_faults and not run.faults_known:
-            results[name] = Result(name, True, judged=False)
-        if name not in finished:
-            continue
-        results[name] = result = finished[name]
-        result.judged = result.judged and name not in run.unjudged
-        name_outages.name_causes(result, cluster)
-        if promise.rests_on_timing:
-            fast_runs.withhold(result, run)
-        if promise.election == THROUGH_LEASE:  # `leases.findings` has withdrawn them, by the rules for leases
-            continue
-        inconclusive.withdraw(result, promise.rests_on, voters, dispatcher.facts, dispatcher.order.late)
-        inconclusive.withdraw_for_members(result, promise.counts_quorums, cluster)
-        inconclusive.withdraw_after_lost_sync(result, dispatcher.facts)
-        if result.judged:
-            gray_faults.apply_limits(result, run)
-        is_unclaimed_liveness = promise.category == "liveness" and not result.judged
-        if damage is not None and not is_unclaimed_liveness:
-            damage.set_aside(result, group)
-        if is_unclaimed_liveness and not run.standing_leader:
-            results[name] = Result(name, True, judged=False)
-    return results
+def _check(promise: Promise, table: Table) -> Result:
+    run = table.run
+    means_nothing = promise.category == "liveness" and promise.name in run.unjudged and not run.standing_leader
+    if means_nothing or (promise.needs_faults and not run.faults_known):
+        return Result(promise.name, True, judged=False)
+    return promise.check(table)
 
 
-def _judge_custom(
-    promises: custom.CustomPromises | None, ops: Iterable[Op], dispatcher: Dispatcher, damage: FaultDamage | None
-) -> dict[str, Result]:
-    """Returns the results of the custom promises by name, less the violations that are in doubt."""
-    cluster = dispatcher.cluster
-    assert cluster is not None
-    results = custom.judge(promises or {}, ops, cluster.run, dispatcher.facts, cluster.now, bool(cluster.lines_missing))
-    if damage is not None:
-        for result in results.values():
-            damage.set_aside(result, None)
-    return results
+def _labels(table: Table) -> dict[str, str]:
+    return {op.value.group: op.value.label for op in table.ops("label")}
 
 
-def _vacuity_reasons(dispatcher: Dispatcher, run: RunOp, results: dict[str, Result]) -> list[Reason]:
-    """Returns the reasons why the run tested too little, given the results of the built-in promises."""
-    if not run.faults_known:
+def _fast_misses(table: Table, results: dict[str, Result]) -> list[Violation]:
+    """Judges a fast run once more, by its fast bounds, if a wait may have missed them."""
+    if not fast_runs.may_have_missed(results.values(), table.run):
         return []
-    if dispatcher.lease_record is None:
-        if not (results["durability"].stats.get("creates") or dispatcher.has_custom_ok):
-            inconclusive.note_undisturbed(results["convergence"], dispatcher.facts)
-        reasons = inconclusive.vacuity_reasons(results, dispatcher.facts, dispatcher.clusters)
-        stayed_leaderless = any(isinstance(one, Convergence) and one.stayed_leaderless for one in dispatcher.checkers)
-        if stayed_leaderless and run.must_recover and not results["convergence"].judged:
-            reasons.append(inconclusive.STAYED_LEADERLESS)
-    else:
-        reasons = inconclusive.lease_vacuity_reasons(dispatcher.lease_record, dispatcher.facts)
-    is_judged = any(result.judged and not catalog.promises()[name].presumed for name, result in results.items())
-    return reasons if is_judged else [*reasons, inconclusive.NOTHING_JUDGED]
-
-
-def _with_exits_first(dispatcher: Dispatcher, reasons: list[Reason]) -> list[Reason]:
-    """A server that died is often the cause of the other reasons, so the summary begins with it."""
-    if dispatcher.exits is not None and dispatcher.lease_record is not None:
-        return [*dispatcher.exits.store_reasons(dispatcher.facts), *reasons]
-    return sorted(reasons, key=lambda reason: reason.promise != no_crash.PROMISE.name)
+    liveness = [catalog.promises()[name] for name in results if catalog.is_liveness(name)]
+    by_fast_bounds, _ = check_promises(tabulate(table.record, table.run.at_fast_bounds()), liveness)
+    return fast_runs.misses(by_fast_bounds.values(), results.values())
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
@@ -399,99 +350,46 @@ def _reasons_of(results: list[Result]) -> list[Reason]:
     ]
 
 
-def _workload_reasons(dispatcher: Dispatcher, run: RunOp) -> list[Reason]:
-    """A client that is simply broken must not make the promises about its operations hold."""
-    if not run.workload or dispatcher.has_custom_ok:
-        return []
-    why = f"; the first error: {dispatcher.custom_error[:200]!r}" if dispatcher.custom_error else ""
-    return [Reason("workload-failed", f"no operation of your workload succeeded{why}")]
-
-
-def _about_run(run: RunOp, systems: dict[str, str], history: History, ops: int, length_ns: int) -> dict[str, Any]:
+def _about_run(table: Table, path: Path) -> dict[str, Any]:
+    run = table.run
+    systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     return {
         "name": run.name,
         "seed": run.seed,
         "system": run.system,
         **({"systems": systems} if systems else {}),
-        "history": str(history.path),
-        "ops": ops,
-        "length_s": seconds(length_ns),
+        "history": str(path),
+        "ops": len(table.record),
+        "length_s": seconds(table.last_time),
     }
 
 
-def build_verdict(
-    dispatcher: Dispatcher, history: History, second_pass: Iterable[Op], promises: custom.CustomPromises | None = None
-) -> Verdict:
-    """Finishes the promises and builds the verdict.  Use it instead of `check` for ops that are not in a file.
+def _counts(table: Table) -> dict[str, Any]:
+    counts = {
+        "faults": dict(Counter(fault.f for fault in table.faults if fault.value.step == "start")),
+        "faults_verified": dict(Counter(fault.f for fault in vacuity.effective_faults(table))),
+        "unknown_f": dict(
+            Counter(op.f for op in table.record.remarks if note_text(op) is None)
+            + Counter(clients.unknown_names(table))
+        ),
+    }
+    changes = members.changes(table).counts()
+    return counts | {"changes": changes} if changes else counts
 
-    Args:
-        dispatcher: It has been fed the whole history, at least the `run` op.
-        history: The source of the path, the reader's notes and the number of missing lines.
-        second_pass: The same ops again.  They are read only to prove or cross-check a violation.
-        promises: The custom promises.  They read `second_pass`.
-    """
-    run, cluster, facts = dispatcher.run, dispatcher.cluster, dispatcher.facts
-    assert run is not None
-    assert cluster is not None
-    dispatcher.drain()
-    cluster.lines_missing = history.missing
-    reasons = _note_missing(dispatcher, run, history)
-    damage = _read_again(dispatcher, run, second_pass)
-    by_group = {group: _finish_group(dispatcher, run, group, damage) for group in dispatcher.by_group}
-    results = group_results.merge_all(catalog.promises_of(run.election), by_group, dispatcher.labels)
-    reasons += _vacuity_reasons(dispatcher, run, results)
-    if promises or run.promises:
-        ops = History(history.path) if second_pass is history else second_pass  # without the typed decoder
-        results |= _judge_custom(promises, ops, dispatcher, damage)
-    reasons += inconclusive.withdraw_if_disturbed(results, facts)
-    judged = [result for result in results.values() if result.decides]
-    systems = {host: server.system for host, server in run.ensemble.items() if server.system}
-    for result in judged:
-        for violation in result.violations:
-            violation.message = summary.name_systems(violation, systems)
-    reasons = _with_exits_first(dispatcher, [*reasons, *_workload_reasons(dispatcher, run), *_reasons_of(judged)])
-    valid = combine(result.valid for result in judged)
-    failover_count = failovers.count(run, results)
-    is_otherwise_fine = valid is True and reasons in ([], [inconclusive.NOTHING_JUDGED])  # else this advice misleads
-    if run.default_faults and not failover_count and is_otherwise_fine:
-        reasons.insert(0, failovers.why_none(run))
-    if valid is True and reasons:
-        valid = "unknown"
-    limits = [] if dispatcher.lease_record is None else dispatcher.lease_record.limits
-    untestable = Untestable.of(run, results.values(), facts.end)
-    sentences = summary.summarize(valid, results, untestable, reasons, facts, run, limits)
-    fault_damage = [] if damage is None else damage.finish()
-    damage_text = summary.describe_fault_damage(fault_damage, list(results.values()), run.words)
-    fast_misses = _fast_misses(history, run, results)
-    speed_text = fast_runs.describe(run.speedup, results.values(), fast_misses)
-    sentences = summary.append_sentences(sentences, speed_text, damage_text, dispatcher.reported_errors.summary())
-    changes = cluster.members.counts()
-    sentences = summary.append_sentences(sentences, summary.describe_changes(changes), services.describe(facts.end))
-    notes = summary.notes(history, cluster, dispatcher.unknown_f)
-    return Verdict(
-        valid,
-        sentences.text,
-        reasons,
-        list(results.values()),
-        [*notes, *dispatcher.backoff_notes.notes],
-        _about_run(run, systems, history, dispatcher.ops, cluster.now),
-        {
-            "faults": dict(facts.faults),
-            "faults_verified": dict(facts.verified),
-            "unknown_f": dict(dispatcher.unknown_f),
-            **({"changes": changes} if changes else {}),
-        },
-        dispatcher.reported_errors.errors,
-        group_results.group_verdicts(by_group, dispatcher.labels),
-        headline=sentences.headline,
-        details=sentences.details,
-        words=run.words,
-        limits=limits,
-        fault_damage=fault_damage,
-        untestable=untestable,
-        speedup=run.speedup,
-        fast_misses=fast_misses,
-        subject=run.subject,
-        failovers=failover_count,
-        kept_unsynced=facts.kept,
+
+def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -> None:
+    errors = ReportedErrors()
+    for op in table.record.remarks:
+        if op.f == "complaint":
+            errors.add(op)
+    for violation in verdict.violations:
+        violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
+    verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
+        summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits),
+        fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
+        verdict.fault_damage_text,
+        errors.summary(),
+        summary.describe_changes(verdict.counts.get("changes", {})),
+        services.describe(table.end),
     )
+    verdict.notes, verdict.reported_errors = summary.notes(table, verdict.counts["unknown_f"]), errors.errors

@@ -2,7 +2,7 @@
 
 The model (docs/schedules.md, "Conditions").  A schedule has one clock.  A condition is a *wait*: the clock stops there
 until the cluster has converged, so everything after it is delayed as long.  The driver decides when a wait is over
-(`checker.convergence_watch`), and tells the cursor how long it took.  There are four places for a wait:
+(`checker.watch`), and tells the cursor how long it took.  There are four places for a wait:
 
     f3.start     before a fault with `after` starts           majority     at the end of majority recovery
     f3.stop      before a fault with `until` stops            everyone     at the end of full recovery

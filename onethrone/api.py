@@ -66,7 +66,7 @@ __all__ = [
     "simulate",
 ]
 
-_NOT_TRIED = ("no-fault", "undisturbed", "not-tested", "no-long-fault", "lead-never-moved")
+_NOT_TRIED = ("no-fault", "no-change", "not-tested", "no-long-fault", "lead-never-moved")
 """The codes of reasons that only say what a run did not try."""
 
 

@@ -8,7 +8,7 @@ ordering  sorts ops by when they happened
 """
 
 from onethrone.checker.history.op import JSON_ERRORS, Op, OpType, Process, decode, describe_json_error, encode
-from onethrone.checker.history.ordering import REORDER_OPS_MAX, REORDER_WINDOW_NS, ReorderBuffer, ordered
+from onethrone.checker.history.ordering import ordered
 from onethrone.checker.history.reader import FILE_NAMES, LINE_BYTES_MAX, History, HistoryError, locate, read
 from onethrone.checker.history.writer import Writer
 
@@ -16,14 +16,11 @@ __all__ = [
     "FILE_NAMES",
     "JSON_ERRORS",
     "LINE_BYTES_MAX",
-    "REORDER_OPS_MAX",
-    "REORDER_WINDOW_NS",
     "History",
     "HistoryError",
     "Op",
     "OpType",
     "Process",
-    "ReorderBuffer",
     "Writer",
     "decode",
     "describe_json_error",

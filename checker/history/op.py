@@ -111,17 +111,16 @@ def encode(op: Op) -> bytes:
     return _encoder.encode(msgspec.to_builtins(op) | more) + b"\n"
 
 
-def decode_lines(lines: bytes, op_decoder: msgspec.json.Decoder[Op] = decoder) -> list[Op]:
+def decode_lines(lines: bytes) -> list[Op]:
     """Decodes complete lines, one op each.
 
     Args:
         lines: Text that ends with a newline.
-        op_decoder: The decoder for a line.
 
     Raises:
         JSON_ERRORS: A line is blank, is not an op, or has an unknown field.  `decode` accepts unknown fields.
     """
-    ops = op_decoder.decode_lines(lines)
+    ops = decoder.decode_lines(lines)
     # msgspec passes over blank lines.  To count them this way takes half as long as `lines.count(b"\n")`.
     if len(ops) != len(lines) - len(lines.replace(b"\n", b"")):
         raise ValueError("not one op a line")

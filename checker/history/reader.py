@@ -11,14 +11,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import gzip
 import os
 import stat
 import zlib
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import IO, cast
 
@@ -35,11 +34,8 @@ RATIO_MAX = 200
 _RATIO_AFTER_BYTES = 64 << 20
 """The ratio is checked only above this many decompressed bytes."""
 
-_GZIP_CHUNK_BYTES = 1 << 20
-"""Bytes that are decompressed at a time while looking for the end of the file."""
-
 _CHUNK_BYTES = 1 << 15
-"""Bytes read at a time.  Their ops fit into a processor's cache, and are checked while they are in it."""
+"""Bytes read at a time."""
 
 
 WHY_MAX = 400
@@ -136,14 +132,11 @@ class History(Iterable[Op]):
         """Whether the last line was truncated, and therefore skipped."""
         self.missing = 0
         """How many indexes are missing."""
-        self.decode_lines: Callable[[bytes], list[Op]] = decode_lines
-        """The decoder that is tried first on each chunk.  What it rejects is decoded line by line."""
         self.on_progress: Callable[[float], None] | None = None
         """Receives the share of the file that was read so far, from 0 to 1, for each chunk."""
 
     def __iter__(self) -> Iterator[Op]:
-        for ops in self.chunks():
-            yield from ops
+        return chain.from_iterable(self.chunks())
 
     def chunks(self) -> Iterator[list[Op]]:
         """Yields the ops a few hundred at a time, which is the fastest way to read them.
@@ -170,7 +163,6 @@ class History(Iterable[Op]):
                 line += len(ops)
                 last_index = self._check_indexes(ops, last_index, line - len(ops))
                 yield ops
-                del ops  # two chunks at a time would not fit into the cache
             if tail:
                 ops = self._decode_last(bytes(tail), line)
                 self._check_indexes(ops, last_index, line)
@@ -197,42 +189,9 @@ class History(Iterable[Op]):
         except OSError as error:  # a failing disk, a lost network file system, a decompression bomb
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
 
-    def last(self) -> Op | None:
-        """Returns the last complete op, or None if there is none near the end of the file.
-
-        Raises:
-            HistoryError: The file cannot be read.
-            OSError: The file is not seekable.
-        """
-        for tail, whole in self._tails():
-            lines = tail.split(b"\n")
-            for line in reversed(lines if whole else lines[1:]):
-                with contextlib.suppress(*JSON_ERRORS):
-                    return decode(line)
-        return None
-
-    def _tails(self) -> Iterator[tuple[bytes, bool]]:
-        """Yields ever longer tails of the text, each with whether it is the whole text.  A gzip file has only one."""
-        with self.open() as file:
-            if isinstance(file, _GzipFile):
-                chunks, count = deque[bytes](maxlen=2 * LINE_BYTES_MAX // _GZIP_CHUNK_BYTES), 0
-                while chunk := self._read(file, _GZIP_CHUNK_BYTES):
-                    chunks.append(chunk)
-                    count += 1
-                yield b"".join(chunks), count == len(chunks)
-                return
-            size = file.seek(0, os.SEEK_END)
-            length = 1 << 16
-            while True:
-                file.seek(max(0, size - length))
-                yield self._read(file, length), length >= size
-                if length >= size or length > 2 * LINE_BYTES_MAX:
-                    return
-                length *= 4
-
     def _decode(self, whole: bytes, first_line: int) -> list[Op]:
         try:
-            return self.decode_lines(whole)
+            return decode_lines(whole)
         except JSON_ERRORS:
             pass  # find the bad line, or the unknown field
         return [self._decode_line(text, first_line + n) for n, text in enumerate(whole[:-1].split(b"\n"))]

@@ -1,29 +1,33 @@
-"""`fencing-tokens`: each leadership has a token of its own, and tokens rise (docs/judging.md, "fencing-tokens").
+"""Promise `fencing-tokens`: each leadership has its own token, and tokens rise (docs/judging.md, "fencing-tokens").
 
 A resource that refuses tokens below the greatest it has seen is safe from a stale leader (Kleppmann, "How to do
 distributed locking", 2016).  That works only if two rules hold:
 
 1.  No two candidates have the same token.  One candidate may have a token twice: it may get its own lease back.
-2.  A candidate that asks for the lease after a token was used gets a greater one.
+2.  A candidate that asks for the lease (by `want`, or by starting) after a token was used gets a greater one.
 
 A late act with an old token breaks neither rule.  It is what tokens are for, so such acts are only counted.  But if a
-whole, long leadership is late, and we do not know when it asked, we cannot tell whether rule 2 held.
+whole, long leadership is late, and we do not know when it asked, we cannot tell whether rule 2 held.  Once the store
+may have lost data, a finding makes the promise unknown, unless the run is `strict`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 
-from onethrone.checker.leases.findings import Findings
-from onethrone.checker.leases.leaderships import Leadership, earliest
-from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.facts.candidates import earliest, lease_of
+from onethrone.checker.facts.forgetting.breaches import store_losses
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.interface import Promise, ViolationType
+from onethrone.checker.leases.leaderships import Leadership, leaderships
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType
-from onethrone.checker.results import Reason, Result, Violation, not_reported, seconds
-from onethrone.checker.run_facts import RunFacts
+from onethrone.checker.results import Reason, Result, not_reported, seconds
 from onethrone.checker.wording import Phrases, PromiseSummary, name_servers
 
 DATA_LOST = Reason("store-lost-data", "the store had lost data, and with it perhaps its last token")
@@ -56,61 +60,52 @@ class _Fence:
         return sum(refused) + sum(folded)
 
 
-def judge(record: LeaseRecord, facts: RunFacts) -> Result:
-    """Judges the promise."""
-    leaderships = [leadership for leadership in record.leaderships if leadership.token is not None]
-    if not leaderships:
+def check(table: Table) -> Result:
+    """Judges the leaderships that have a token."""
+    with_tokens = [leadership for leadership in leaderships(table) if leadership.token is not None]
+    if not with_tokens:
         return not_reported(PROMISE.name, "no candidate printed a token")
-    findings = Findings(PROMISE, record, facts)
-    fence, losses = _Fence(leaderships), record.spans("data-loss")
-    for violation in _violations(leaderships, fence, findings, max(record.lease.duration_ns, record.lease.grace_ns)):
-        after_loss = losses and losses[0][0] <= violation.time and not record.lease.strict
-        findings.accuse(violation, DATA_LOST if after_loss else None)
-    stats = {"tokens": len(set(map(_token, leaderships))), "fenced_acts": sum(map(fence.refused_acts, leaderships))}
-    tested = len({leadership.host for leadership in leaderships}) > 1
-    return findings.result(stats, "" if tested else "only one candidate acted with a token")
-
-
-def _violations(
-    leaderships: Sequence[Leadership], fence: _Fence, findings: Findings, tail_ns: int
-) -> Iterator[Violation]:
+    findings, fence, reasons = Findings(table, PROMISE.name), _Fence(with_tokens), []
     holders: dict[int, dict[str, Leadership]] = {}
-    claims: set[tuple[str, int, int]] = set()
-    for leadership in leaderships:
-        token, host, asked = _token(leadership), leadership.host, leadership.asked
-        if (host, token, leadership.claims) in claims:  # these acts are merely late
-            continue
-        claims.add((host, token, leadership.claims))
-        holders.setdefault(token, {}).setdefault(host, leadership)
+    for one in _first_claims(with_tokens):
+        token, host, length_ns = _token(one), one.host, one.lasted - one.begun
+        holders.setdefault(token, {}).setdefault(host, one)
         if earlier := next((other for other in holders[token].values() if other.host != host), None):
-            message = f"{host} acted with the fencing token {token}, which {earlier.host} had used"
-            yield _describe(TOKEN_REUSED, message, earlier, leadership, findings)
-        elif asked is not None and (earlier := fence.refuses(leadership, earliest(asked))):
+            _accuse(table, findings, TOKEN_REUSED, f"which {earlier.host} had used", earlier, one)
+        elif one.asked and (earlier := fence.refuses(one, earliest(one.asked))):
+            clause = f"although {earlier.host} had used {earlier.token} before {host} began to compete"
+            _accuse(table, findings, TOKEN_DECREASED, clause, earlier, one)
+        elif length_ns > lease_of(table).tail_ns and (earlier := fence.refuses(one, one.begun)):
             message = (
-                f"{host} acted with the fencing token {token}, although {earlier.host} had used {earlier.token} "
-                f"before {host} began to compete"
-            )
-            violation = _describe(TOKEN_DECREASED, message, earlier, leadership, findings)
-            violation.ops = sorted([*violation.ops, asked.index])
-            violation.numbers["previous_token"] = _token(earlier)
-            yield violation
-        elif leadership.lasted - leadership.begun > tail_ns and (
-            earlier := fence.refuses(leadership, leadership.begun)
-        ):
-            message = (
-                f"{host} acted with the fencing token {token} for {seconds(leadership.lasted - leadership.begun)} s "
+                f"{host} acted with the fencing token {token} for {seconds(length_ns)} s "
                 f"after {earlier.host} had used {earlier.token}, but may have won it earlier"
             )
-            findings.doubt(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
+            reasons.append(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
+    stats = {"tokens": len(holders), "fenced_acts": sum(map(fence.refused_acts, with_tokens))}
+    is_tested = len({leadership.host for leadership in with_tokens}) > 1
+    return findings.result(stats, reasons, "" if is_tested else "only one candidate acted with a token")
 
 
-def _describe(
-    kind: ViolationType, message: str, earlier: Leadership, later: Leadership, findings: Findings
-) -> Violation:
-    hosts = list({earlier.host, later.host})
-    violation = findings.describe(kind, message, [earlier.acts[0], later.acts[0]], hosts, later.begun)
-    violation.leader, violation.numbers = later.host, {"token": _token(later)}
-    return violation
+def _first_claims(with_tokens: Sequence[Leadership]) -> list[Leadership]:
+    """Leaves out those that repeat their host's token without a `lead` or a restart.  Such acts are merely late."""
+    firsts: dict[object, Leadership] = {}
+    for one in with_tokens:
+        firsts.setdefault((one.host, one.token, one.claims), one)
+    return list(firsts.values())
+
+
+def _accuse(
+    table: Table, findings: Findings, kind: ViolationType, clause: str, earlier: Leadership, later: Leadership
+) -> None:
+    message = f"{later.host} acted with the fencing token {later.token}, {clause}"
+    asked = later.asked if kind is TOKEN_DECREASED else None
+    ops = [op.index for op in (earlier.acts[0], later.acts[0], asked) if op]
+    numbers = {"token": later.token, "previous_token": earlier.token if asked else None}
+    finding = findings.new(kind, message, ops, [earlier.host, later.host], later.begun, **numbers)
+    finding.leader = later.host
+    is_excused = store_losses(table).touches(-FOREVER, later.begun) and not lease_of(table).strict
+    # A missing line may show that the lower token was won earlier, but cannot undo a shared one.
+    findings.append(finding, ["presence", "absence"] if asked else ["presence"], DATA_LOST if is_excused else None)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -150,7 +145,8 @@ PROMISE = Promise(
     name="fencing-tokens",
     statement="Each leadership has a token of its own, higher than those before it.",
     category="safety",
-    check=FromRecord(LeaseRecord, judge),
+    check=check,
+    election=THROUGH_LEASE,
     violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
     stat_labels={"fenced_acts": "late acts that a fence would refuse"},
     held=lambda summary: f"each of {plural(summary.result.stats['tokens'], 'fencing token')} had one holder",

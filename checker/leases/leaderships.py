@@ -1,7 +1,13 @@
 """Divides each candidate's acts into leaderships (docs/judging.md, "Leaderships").
 
-A leadership is one time as the leader, as far as the candidate's own lines show it.  It ends when the candidate prints
-`LEAD` or `WANT`, restarts, or changes its token.  A program that says none of this ends a leadership by falling silent.
+A leadership is one time as the leader, as far as the candidate's own lines show it.  It is *announced* if it has a
+`lead` or a token.  A *silence* is a gap between two acts that is longer than the lease's pace.  A leadership ends:
+
+1.  At a `lead`, a `want` or another token.
+2.  If acts are probed, at any silence.  Otherwise at a restart, and by the next two rules.
+3.  At a silence longer than the lease, unless it is announced.  A volatile store's token does not count for that.
+4.  At a silence in which a newer rival has its last act, unless it is announced.  If that rival also began in the
+    silence, it is `unclear` whether the lead was ever given up.
 
 An act is dated by a window, so a leadership has a part that is sure:
 
@@ -19,19 +25,17 @@ Example: A acts, falls silent for longer than its lease of 4 s, and acts again.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
 
+from onethrone.checker.facts.candidates import earliest, lease_of
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.schema import Act, Lead, LeaseTerms, Started, Stopped, Want
+from onethrone.checker.schema import LeaseTerms
 
-
-def earliest(op: Op) -> int:
-    """Returns the earliest time, in ns, of an op of a candidate.  An `act` or a `want` has a window."""
-    window_ns: int = op.value.window_ns if isinstance(op.value, Act | Want) else 0
-    return op.earliest - window_ns
+NEVER_MOVED = "the lead never moved from one candidate to another"
 
 
 @dataclass(eq=False)
@@ -70,26 +74,26 @@ class Leadership:
         return self.lead is not None or self.token is not None
 
 
-def leaderships_of(lease: LeaseTerms, ops: Iterable[Op]) -> list[Leadership]:
-    """Returns the leaderships of all candidates, in the order in which they had begun.
+@derived
+def leaderships(table: Table) -> list[Leadership]:
+    """Returns the leaderships of a run, in the order in which they had begun."""
+    return leaderships_of(lease_of(table), table.ops("act", "lead", "want", "started", "stopped"))
 
-    Args:
-        lease: The run's lease.
-        ops: Sorted, parsed ops.  Only `act`, `lead`, `want`, `started` and `stopped` matter.
-    """
-    candidates: dict[str, _Candidate] = {}
-    positions: dict[int, int] = {}
-    for position, op in enumerate(ops):
-        host = str(op.process)
-        if host not in candidates:
-            candidates[host] = _Candidate(host, lease)
-        candidates[host].feed(op, position)
-        positions[op.index] = position
-    leaderships = [leadership for candidate in candidates.values() for leadership in candidate.leaderships]
+
+def has_moved(table: Table) -> bool:
+    """Whether two candidates acted before our shutdown."""
+    return len({one.host for one in leaderships(table) if one.acts[0].time < table.shutdown_at}) > 1
+
+
+def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[Leadership]:
+    """Returns the same from the candidates' sorted, parsed ops alone."""
+    positions = {op.index: position for position, op in enumerate(ops)}
+    hosts = dict.fromkeys(str(op.process) for op in ops)
+    parts = [one for host in hosts for one in _by_own_lines(host, ops, lease)]
     if not lease.probed:
-        by_end = sorted(leaderships, key=_last_time)
-        leaderships = [part for leadership in leaderships for part in _divide(leadership, by_end, positions, lease)]
-    return sorted(leaderships, key=lambda leadership: (leadership.begun, leadership.position))
+        by_end = sorted(parts, key=_last_time)
+        parts = [part for whole in parts for part in _divide(whole, by_end, positions, lease)]
+    return sorted(parts, key=lambda leadership: (leadership.begun, leadership.position))
 
 
 def _last_time(leadership: Leadership) -> int:
@@ -102,60 +106,46 @@ def _silence_ns(previous: Op, act: Op, lease: LeaseTerms) -> int:
     return gap_ns if not act.value.folded and gap_ns > lease.pace_ns else 0
 
 
-class _Candidate:
-    """The first step, for one host."""
+def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[Leadership]:
+    """Applies rules 1 to 3."""
+    own: list[Leadership] = []
+    lead: Op | None = None
+    asked: Op | None = None
+    claims, has_ended = 0, True
+    for position, op in enumerate(ops):
+        if op.process != host or (lease.probed and op.f in ("started", "stopped")):
+            continue
+        if op.f != "act":
+            has_ended = True
+            lead = op if op.f == "lead" else lead
+            asked = op if op.f in ("want", "started") else asked
+            claims += 1 if op.f in ("lead", "started") else 0
+            continue
+        if has_ended or not _continues(own[-1], op, lease):
+            token = lead.value.token if lead else None
+            own.append(Leadership(host, [], position, token, lead, asked, claims, resumed=not has_ended))
+            has_ended, lead = False, None
+        own[-1].acts.append(op)
+        if op.value.token is not None:
+            own[-1].token = op.value.token
+    return own
 
-    def __init__(self, host: str, lease: LeaseTerms) -> None:
-        self.leaderships: list[Leadership] = []
-        self._host = host
-        self._lease = lease
-        self._ended = True
-        self._lead: Op | None = None
-        self._asked: Op | None = None
-        self._claims = 0
 
-    def feed(self, op: Op, position: int) -> None:
-        kind = type(op.value)
-        if kind is Act:
-            self._add(op, position)
-        elif kind is Lead:
-            self._ended, self._lead, self._claims = True, op, self._claims + 1
-        elif kind is Want:
-            self._ended, self._asked = True, op
-        elif kind is Started and not self._lease.probed:
-            self._ended, self._asked, self._claims = True, op, self._claims + 1
-        elif kind is Stopped and not self._lease.probed:
-            self._ended = True
-
-    def _add(self, act: Op, position: int) -> None:
-        if self._ended or not self._continues(self.leaderships[-1], act):
-            token = None if self._lead is None else self._lead.value.token
-            new = Leadership(self._host, [], position, token, self._lead, self._asked, self._claims, not self._ended)
-            self.leaderships.append(new)
-            self._ended, self._lead = False, None
-        leadership = self.leaderships[-1]
-        leadership.acts.append(act)
-        if act.value.token is not None:
-            leadership.token = act.value.token
-
-    def _continues(self, leadership: Leadership, act: Op) -> bool:
-        if None not in (leadership.token, act.value.token) and leadership.token != act.value.token:
-            return False
-        silence_ns = _silence_ns(leadership.acts[-1], act, self._lease)
-        if self._lease.probed:
-            return not silence_ns
-        # A store that forgets may issue the same token again, so its token does not show that a leadership goes on.
-        announced = leadership.lead is not None if self._lease.volatile else leadership.announced
-        return announced or silence_ns <= self._lease.duration_ns
+def _continues(leadership: Leadership, act: Op, lease: LeaseTerms) -> bool:
+    if None not in (leadership.token, act.value.token) and leadership.token != act.value.token:
+        return False
+    silence_ns = _silence_ns(leadership.acts[-1], act, lease)
+    if lease.probed:
+        return not silence_ns
+    # A store that forgets may issue the same token again, so its token does not show that a leadership goes on.
+    announced = leadership.lead is not None if lease.volatile else leadership.announced
+    return announced or silence_ns <= lease.duration_ns
 
 
 def _divide(
     leadership: Leadership, by_end: list[Leadership], positions: dict[int, int], lease: LeaseTerms
 ) -> list[Leadership]:
-    """The second step: divides a leadership at each silence in which a newer rival has its last act.
-
-    After a first act that may be a late line, any rival counts.
-    """
+    """Applies rule 4.  After a first act that may be a late line, any rival counts."""
     if leadership.announced:
         return [leadership]
     parts = [

@@ -1,4 +1,4 @@
-"""`mutual-exclusion`: no two candidates act at once (docs/judging.md, "mutual-exclusion").
+"""Promise `mutual-exclusion`: no two candidates act at once (docs/judging.md, "mutual-exclusion").
 
 Two leaderships overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
 
@@ -6,13 +6,17 @@ Two leaderships overlap if each had surely begun before the other surely ended. 
     B                begun |==========================| lasted
     overlap                |<----------->|
 
-An overlap that the excuses cover is a *limit* of leases, and any other is a violation.  Callbacks that say "I stopped"
-play no part: in most bugs of this kind, none comes in time.
+An overlap within the tolerance is only counted.  One that `checker.leases.excuses` covers is a *limit*, unless
+the run is `strict`.  Any other is a violation.  Both need all lines of the two, since a `lead` may be among them.
+Callbacks that say "I stopped" play no part: in most bugs of this kind, none comes in time.
 
-Two things look like an overlap and do not prove one, so they make the promise unknown:
+These neither prove an overlap nor rule one out, so they make the promise unknown:
 
-*   One late act.  Its work may have been done in time, and only its line held up.  The same excuses apply to it.
-*   Candidates that do not announce their leaderships, and seem to act together before any fault.  They may take turns.
+1.  A last act whose line came after a rival had begun, without an excuse.  Perhaps only the line was held up.
+2.  Candidates that do not announce their leaderships, and seem to act together before any fault.  They may take turns,
+    so no overlap of such leaderships is judged.
+3.  Overlaps that only short stalls excuse, each within a lease of the last, for over half a lease.  They may be one.
+4.  A leadership that is `unclear`, and a run in which no leadership surely lasted for any time.
 """
 
 from __future__ import annotations
@@ -22,21 +26,23 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.facts.candidates import earliest, lease_of
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.leases.excuses import EXCUSES, Excuses, Judgment
-from onethrone.checker.leases.findings import NEVER_MOVED, Findings
-from onethrone.checker.leases.leaderships import Leadership, earliest
-from onethrone.checker.leases.record import LeaseRecord
+from onethrone.checker.interface import Promise, ViolationType, by_number
+from onethrone.checker.leases.excuses import EXCUSES, Judgment, judge
+from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, has_moved, leaderships
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.promises.interface import FromRecord, Promise, ViolationType, by_number
-from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
-from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import LeaseTerms
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, format_age, seconds
 from onethrone.checker.wording import PromiseSummary
 
 LINE_DELAY_NS = 200_000_000
 """Maximum time by which a line can be late on a host that reports no stall."""
 
+BROKEN_UP = Reason("starved", "many short stalls may have broken up one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
 HOW_TO_TAKE_TURNS = "print LEAD before each turn, once you hold the lock, and ACT at least three times in the turn"
 
@@ -61,19 +67,15 @@ class Overlap:
         return not (self.older.announced or self.newer.announced)
 
 
-def overlaps_of(leaderships: Sequence[Leadership], pace_ns: int) -> list[Overlap]:
-    """Returns the overlaps by time.  One that continues another is joined to it, as when a token changes every second.
-
-    Args:
-        leaderships: In the order in which they had begun.
-        pace_ns: The longest break within an overlap.
-    """
+@derived
+def overlaps(table: Table) -> list[Overlap]:
+    """Returns the overlaps by time.  One that continues another is joined to it, as when a token keeps changing."""
     joined: list[Overlap] = []
     last: dict[tuple[str, ...], tuple[Overlap, Overlap]] = {}
-    for part in sorted(_pairs(leaderships), key=lambda overlap: (overlap.since, overlap.until)):
+    for part in sorted(_pairs(leaderships(table)), key=lambda overlap: (overlap.since, overlap.until)):
         whole, previous = last.get(part.hosts, (None, part))
         shares_leadership = {part.older, part.newer} & {previous.older, previous.newer}
-        if whole is not None and shares_leadership and part.since <= whole.until + pace_ns:
+        if whole is not None and shares_leadership and part.since <= whole.until + lease_of(table).pace_ns:
             whole.until = max(whole.until, part.until)
         else:
             whole = part
@@ -92,84 +94,67 @@ def _pairs(leaderships: Sequence[Leadership]) -> Iterator[Overlap]:
         lasting.append(newer)
 
 
-class _StalledOverlaps:
-    """Chains the overlaps that short stalls excuse.  Stalls can break one long overlap into many such."""
+def check(table: Table) -> Result:
+    """Judges the overlaps, and lists those that are limits."""
+    lease, findings = lease_of(table), Findings(table, PROMISE.name, rests_on_timing=True)
+    turns, limits = _doubt_about_turns(table), []
+    for overlap, judgment in _suspects(table):
+        if turns and overlap.may_be_turns:
+            continue
+        finding = _describe(table, overlap, judgment, findings)
+        is_certain = not (judgment.doubt or table.doubt(["absence"], overlap.hosts, overlap.since, overlap.until))
+        if judgment.excuse and is_certain and not lease.strict:
+            limits.append(finding)
+        else:
+            findings.append(finding, ("presence", "absence"), None if lease.strict else judgment.doubt)
+    late_acts = () if findings.count else _doubts_about_late_acts(table)
+    reasons = [turns] if turns else [*_doubts(leaderships(table)), *late_acts]
+    result = findings.result(_stats(table, limits), reasons, "" if has_moved(table) else NEVER_MOVED)
+    result.limits = limits[:VIOLATIONS_MAX]
+    return result
 
-    def __init__(self, lease: LeaseTerms) -> None:
-        self._lease = lease
-        self._last: dict[tuple[str, ...], tuple[int, int]] = {}
-        """By hosts: when the present chain began, and when its last overlap ended, in ns."""
 
-    def doubt(self, overlap: Overlap, judgment: Judgment) -> Reason | None:
-        """Takes the next overlap that is excused.  Returns why it cannot count as a limit, if so."""
-        if judgment.excuse != "stalled":
-            return judgment.doubt
-        lease = self._lease
-        began, ended = self._last.get(overlap.hosts, (overlap.since, overlap.since))
-        began = began if overlap.since - ended <= lease.duration_ns else overlap.since
-        self._last[overlap.hosts] = (began, overlap.until)
-        if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
-            return Reason("starved", "many short stalls may have broken up one long overlap")
-        return judgment.doubt
-
-
-def judge(record: LeaseRecord, facts: RunFacts) -> Result:
-    """Judges the promise, and leaves its limits in the record."""
-    lease, leaderships = record.lease, record.leaderships
-    excuses, findings = Excuses(record), Findings(PROMISE, record, facts)
-    overlaps = overlaps_of(leaderships, lease.pace_ns)
-    limits_ns, stalls = [], _StalledOverlaps(lease)
-    suspects = [
-        (overlap, excuses.judge(overlap.hosts, overlap.since, overlap.until))
-        for overlap in overlaps
-        if overlap.until - overlap.since > lease.tolerance_ns
-    ]
-    if turns := _doubt_about_turns(record, suspects):
-        findings.doubt(turns)
-        suspects = [(overlap, judgment) for overlap, judgment in suspects if not overlap.may_be_turns]
-    for overlap, judgment in suspects:
-        violation = _describe(overlap, judgment, findings)
-        if overlap.may_be_turns and not (lease.probed or judgment.excuse or _was_disrupted(record, overlap)):
-            violation.message += " (if they only take turns, print LEAD before each turn)"
-        if lease.strict:
-            findings.accuse(violation)
-        elif judgment.excuse is None:
-            findings.accuse(violation, judgment.doubt)
-        elif findings.excuse(violation, stalls.doubt(overlap, judgment)):
-            limits_ns.append(overlap.until - overlap.since)
-    late_acts = () if findings.has_violations else _doubts_about_late_acts(record, excuses)
-    for reason in () if turns else (*_doubts(leaderships), *late_acts):
-        findings.doubt(reason)
+def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
     stats = {
-        "acts": sum(1 + act.value.folded for leadership in leaderships for act in leadership.acts),
-        "tenures": len(leaderships),
-        "overlaps": len(overlaps),
-        "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps), default=0)),
-        **({"limits": len(limits_ns), "longest_limit_s": seconds(max(limits_ns))} if limits_ns else {}),
+        "acts": sum(1 + act.value.folded for act in table.ops("act")),
+        "tenures": len(leaderships(table)),
+        "overlaps": len(overlaps(table)),
+        "longest_overlap_s": seconds(max((overlap.until - overlap.since for overlap in overlaps(table)), default=0)),
     }
-    if (pace_ns := _usual_window_ns(leaderships)) > lease.pace_ns:
+    if limits:
+        stats |= {"limits": len(limits), "longest_limit_s": max(limit.numbers["overlap_s"] for limit in limits)}
+    if (pace_ns := _usual_window_ns(leaderships(table))) > lease_of(table).pace_ns:
         stats["slow_pace_s"] = seconds(pace_ns)
-    record.limits, record.turns_unclear = findings.limits, turns is not None
-    return findings.result(stats, "" if record.lead_moved else NEVER_MOVED)
+    return stats
 
 
-def _was_disrupted(record: LeaseRecord, overlap: Overlap) -> bool:
-    """Whether one of the two was cut off or down since the older began.  That is a likelier cause than turns."""
-    spans = (span for host in overlap.hosts for effect in ("cut-off", "down") for span in record.spans(effect, host))
-    return any(since <= overlap.since and until >= overlap.older.begun for since, until in spans)
+@derived
+def _suspects(table: Table) -> list[tuple[Overlap, Judgment]]:
+    """Judges each overlap that exceeds the tolerance, and applies rule 3."""
+    lease, suspects = lease_of(table), []
+    chains: dict[tuple[str, ...], tuple[int, int]] = {}
+    for overlap in (one for one in overlaps(table) if one.until - one.since > lease.tolerance_ns):
+        judgment = judge(table, overlap.hosts, overlap.since, overlap.until)
+        if judgment.excuse == "stalled":
+            began, ended = chains.get(overlap.hosts, (-FOREVER, -FOREVER))
+            began = began if overlap.since - ended <= lease.duration_ns else overlap.since
+            chains[overlap.hosts] = (began, overlap.until)
+            if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
+                judgment = judgment._replace(doubt=BROKEN_UP)
+        suspects.append((overlap, judgment))
+    return suspects
 
 
-def _doubt_about_turns(record: LeaseRecord, suspects: Sequence[tuple[Overlap, Judgment]]) -> Reason | None:
-    """If candidates alternate before any fault and do not announce it, none of their overlaps proves anything."""
-    if record.lease.probed:
-        return None
+def _doubt_about_turns(table: Table) -> Reason | None:
+    """Applies rule 2."""
+    lease, first_fault_at = lease_of(table), table.faults[0].since if table.faults else FOREVER
     alternations = [
         (overlap.since, overlap.hosts)
-        for overlap, judgment in suspects
-        if overlap.may_be_turns and (judgment.excuse is None or record.lease.strict)
+        for overlap, judgment in _suspects(table)
+        if overlap.may_be_turns and (judgment.excuse is None or lease.strict)
     ]
-    alternations += [(one.begun, (one.host, one.unclear.host)) for one in record.leaderships if one.unclear]
-    if not alternations or min(alternations)[0] >= record.first_step:
+    alternations += [(one.begun, (one.host, one.unclear.host)) for one in leaderships(table) if one.unclear]
+    if lease.probed or not alternations or min(alternations)[0] >= first_fault_at:
         return None
     hosts = tuple(sorted(min(alternations)[1]))
     message = (
@@ -200,13 +185,13 @@ def _late_acts(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadersh
         yield from ((act, rival) for act in during if act.process != rival.host and act.latest < rival.lasted)
 
 
-def _doubts_about_late_acts(record: LeaseRecord, excuses: Excuses) -> Iterator[Reason]:
+def _doubts_about_late_acts(table: Table) -> Iterator[Reason]:
     """Yields a reason for each late act that nothing explains.  The window of a probe is all that is known of it."""
     named: set[int] = set()
-    for act, rival in () if record.lease.probed else _late_acts(record.leaderships):
+    for act, rival in () if lease_of(table).probed else _late_acts(leaderships(table)):
         hosts = (str(act.process), rival.host)
-        judgment = excuses.judge(hosts, max(rival.begun, earliest(act)), act.earliest - LINE_DELAY_NS)
-        allowed = ("paused", "stalled") if record.lease.strict else EXCUSES
+        judgment = judge(table, hosts, max(rival.begun, earliest(act)), act.earliest - LINE_DELAY_NS)
+        allowed = ("paused", "stalled") if lease_of(table).strict else EXCUSES
         if (judgment.excuse not in allowed or judgment.doubt) and act.index not in named:
             named.add(act.index)
             message = (
@@ -223,8 +208,8 @@ def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
     return statistics.median_low(windows_ns or [0])
 
 
-def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
-    older, newer, span = overlap.older, overlap.newer, (overlap.since, overlap.until)
+def _describe(table: Table, overlap: Overlap, judgment: Judgment, findings: Findings) -> Violation:
+    older, newer = overlap.older, overlap.newer
     overlap_s, excused_s = seconds(overlap.until - overlap.since), seconds(judgment.covered_ns)
     message = (
         f"{older.host} (acting since {seconds(older.begun)} s) and {newer.host} (since {seconds(newer.begun)} s) "
@@ -234,11 +219,16 @@ def _describe(overlap: Overlap, judgment: Judgment, findings: Findings) -> Viola
         message += f" after {EXCUSES[judgment.excuse]}"
     elif excused_s:
         message += f" (only {format_age(excused_s)} of that is excused)"
-    acts = [older.acts[0], newer.acts[0], older.acts[-1]]
-    violation = findings.describe(OVERLAP, message, acts, overlap.hosts, overlap.since, span)
-    violation.leader, violation.excuse = newer.host, judgment.excuse
-    violation.numbers = {"overlap_s": overlap_s, "excused_s": excused_s}
-    return violation
+    disrupted = table.when("cut-off", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
+    if overlap.may_be_turns and not (lease_of(table).probed or judgment.excuse or disrupted):
+        message += " (if they only take turns, print LEAD before each turn)"
+    ops = [older.acts[0].index, newer.acts[0].index, older.acts[-1].index]
+    finding = findings.new(
+        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=overlap_s, excused_s=excused_s
+    )
+    finding.since, finding.until = overlap.since, overlap.until
+    finding.leader, finding.excuse = newer.host, judgment.excuse
+    return finding
 
 
 def _doubts(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
@@ -320,9 +310,9 @@ PROMISE = Promise(
     name="mutual-exclusion",
     statement="No two candidates act at the same time.",
     category="safety",
-    check=FromRecord(LeaseRecord, judge),
+    check=check,
+    election=THROUGH_LEASE,
     violation_types=(OVERLAP,),
-    rests_on_timing=True,
     stat_labels={
         "longest_overlap_s": "longest overlap",
         "slow_pace_s": "usual time between two acts",

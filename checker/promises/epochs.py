@@ -1,115 +1,107 @@
-"""Promise `epochs`: per server, accepted and current epoch never decrease, and current never exceeds accepted.
+"""Promise `epochs`: a server's accepted and current epoch never decrease, and current never exceeds accepted.
 
-The rule (docs/judging.md, "epochs"; acceptedEpoch and currentEpoch in ZAB, currentTerm in Raft).  With its accepted
-epoch a server promises to follow no leader of an older one; with its current epoch it votes.  Both are on disk before
-the server reports them (QuorumPeer's files acceptedEpoch and currentEpoch).  So in the order of one server's own
-reports (`state` and `started`), over all its restarts:
+These are acceptedEpoch and currentEpoch in ZAB, and currentTerm in Raft (docs/judging.md, "epochs").
+`checker.promises.commitments` says which of them a server has to remember when it dies.
 
-*   accepted epoch: never less than it was, nor less than a current epoch that was reported since;
-*   current epoch: never less than it was;
-*   current epoch <= accepted epoch, in each report that has both.
+The rules:
 
-A server's disk and its reports are one record: at a start, an epoch of the last `stored` counts as reported if it is
-the greater one.
-
-A server that joins with empty data is a new one, whatever ran on its host before.
-
-After a decrease the lower epoch counts, so that one loss is one violation.  A report without an epoch says
-nothing about it.  Only reports of one server are compared, in that server's own order, so no clock error matters.
-Memory: four numbers a server.
+1.  Neither epoch is lower than in an earlier `state` or `started`, or than on the disk before the last start.
+2.  In a report that has both, the current epoch is not above the accepted one.  A current epoch alone is accepted too.
+3.  A server that never reports either is judged by the `epoch` of its states, and only by the first after each restart.
+    Such an epoch always needs a witness.
 """
 
 from __future__ import annotations
 
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.interface import ALL_STATES, Promise, Violations, ViolationType
+from collections.abc import Iterator
+
+from onethrone.checker.facts.servers import is_same_process
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Promise, ViolationType
+from onethrone.checker.promises.commitments import (
+    Commitment,
+    Loss,
+    by_server,
+    commitment_in,
+    find_loss,
+    hold,
+)
 from onethrone.checker.results import Reason, Result
-from onethrone.checker.schema import Started, State, Stored
-
-NONE_YET = -(1 << 62)
 
 
-class _LastEpochs:
-    """The epochs that a server last reported, and in which ops."""
+def check(table: Table) -> Result:
+    """Follows the epochs of each server."""
+    findings, words, count = Findings(table, PROMISE.name), table.run.words, 0
+    for reports in by_server(table):
+        own = [op for op in reports if op.f in ("state", "started")]
+        durable = [op for op in own if op.value.accepted_epoch is not None or op.value.current_epoch is not None]
+        count += len(durable)
+        for kind in ("accepted", "current") if durable else ():
+            for loss in _decreases(table, reports, f"{kind}_epoch"):
+                _add_decrease(findings, words.durable_epoch(kind), loss)
+        for op in durable:
+            _compare_both(findings, op)
+        if not durable and PROMISE.name not in table.run.unjudged:
+            for loss in _restarts_below(table, own):
+                _add_decrease(findings, words.epoch, loss)
+    reasons = [] if count else [Reason("not-reported", "no server reported its epochs")]
+    return findings.result({"reports": count}, reasons)
 
-    def __init__(self) -> None:
-        self.accepted = self.current = NONE_YET
-        self.accepted_op = self.current_op = 0
+
+def _decreases(table: Table, reports: list[Op], field: str) -> Iterator[Loss]:
+    """Applies rule 1 to one of the two epochs."""
+    held: list[Commitment] = []
+    on_disk, are_binding = None, table.run.binding_reports
+    for op in reports:
+        reported = commitment_in(op, field)
+        if op.f == "stored":
+            on_disk = reported
+            continue
+        if op.f == "started":
+            _raise_to(held, on_disk)
+            on_disk = None
+        if reported is None:
+            _raise_to(held, commitment_in(op, "current_epoch"))
+            continue
+        if loss := find_loss(table, held, reported, are_binding):
+            yield loss
+        hold(held, reported)
 
 
-class Epochs:
-    """Checks `epochs` for the group whose state is `cluster`."""
+def _raise_to(held: list[Commitment], floor: Commitment | None) -> None:
+    if floor is not None and (not held or floor.keeps(held[-1])):
+        held.append(floor)
 
-    op_types: tuple[type, ...] = (State, Started, Stored)
-    state_filter = ALL_STATES
 
-    def __init__(self, cluster: ClusterState) -> None:
-        self.cluster = cluster
-        self.violations = Violations(PROMISE.name, cluster.data_faults)
-        self.last: dict[Process, _LastEpochs] = {}
-        self.on_disk: dict[Process, Op] = {}
-        """By server, the last `stored` since its last start."""
-        self.reports = 0
+def _restarts_below(table: Table, reports: list[Op]) -> Iterator[Loss]:
+    """Applies rule 3."""
+    held: list[Commitment] = []
+    for op in reports:
+        if (reported := commitment_in(op, "epoch")) is None or op.value.epoch_inferred:
+            continue
+        if held and is_same_process(table, held[-1].op, op):
+            _raise_to(held, reported)
+            continue
+        if loss := find_loss(table, held, reported, are_binding=False):
+            yield loss
+        hold(held, reported)
 
-    def feed(self, op: Op) -> None:
-        """Processes the next op; see `Checker.feed`."""
-        value = op.value
-        if type(value) is not State:
-            if type(value) is Stored:
-                self.on_disk[op.process] = op
-                return
-            if op.index in self.cluster.members.new_servers:
-                self.last.pop(op.process, None)
-                self.on_disk.pop(op.process, None)
-            elif op.process in self.on_disk:
-                self._load_from_disk(self.on_disk.pop(op.process))
-        accepted: int | None = value.accepted_epoch
-        current: int | None = value.current_epoch
-        if accepted is not None or current is not None:
-            self._compare(op, accepted, current)
 
-    def _compare(self, op: Op, accepted: int | None, current: int | None) -> None:
-        self.reports += 1
-        host, index = op.process, op.index
-        last = self.last.get(host)
-        if last is None:
-            last = self.last[host] = _LastEpochs()
-        if accepted is not None:
-            if accepted < last.accepted:
-                self._add_decrease(op, host, "accepted", last.accepted, last.accepted_op, accepted)
-            last.accepted, last.accepted_op = accepted, index
-        if current is not None:
-            if current < last.current:
-                self._add_decrease(op, host, "current", last.current, last.current_op, current)
-            last.current, last.current_op = current, index
-            if accepted is None and current > last.accepted:
-                last.accepted, last.accepted_op = current, index  # it is at least that, though it was not reported
-            if accepted is not None and current > accepted:
-                message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
-                self.violations.add_report(
-                    EPOCH_NOT_ACCEPTED, message, op, [], self.cluster, current_epoch=current, accepted_epoch=accepted
-                )
+def _add_decrease(findings: Findings, noun: str, loss: Loss) -> None:
+    old, new = loss.lost, loss.later
+    message = f"{new.op.process}'s {noun} fell from {old.epoch} (op {old.op.index}) to {new.epoch} (op {new.op.index})"
+    loss.report(findings, EPOCH_DECREASED, message, previous_epoch=old.epoch, epoch=new.epoch)
 
-    def _load_from_disk(self, stored: Op) -> None:
-        last = self.last.setdefault(stored.process, _LastEpochs())
-        accepted, current = stored.value.accepted_epoch, stored.value.current_epoch
-        if accepted is not None and accepted > last.accepted:
-            last.accepted, last.accepted_op = accepted, stored.index
-        if current is not None and current > last.current:
-            last.current, last.current_op = current, stored.index
 
-    def _add_decrease(self, op: Op, host: Process, kind: str, highest: int, at: int, epoch: int) -> None:
-        noun = self.cluster.run.words.durable_epoch(kind)
-        message = f"{host}'s {noun} fell from {highest} (op {at}) to {epoch} (op {op.index})"
-        self.violations.add_report(
-            EPOCH_DECREASED, message, op, [at], self.cluster, previous_epoch=highest, epoch=epoch
+def _compare_both(findings: Findings, op: Op) -> None:
+    host, accepted, current = str(op.process), op.value.accepted_epoch, op.value.current_epoch
+    if accepted is not None and current is not None and current > accepted:
+        message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
+        findings.add(
+            EPOCH_NOT_ACCEPTED, message, [op.index], [host], op.time, current_epoch=current, accepted_epoch=accepted
         )
-
-    def finish(self) -> Result:
-        """Returns the result, after the last op."""
-        reasons = [] if self.reports else [Reason("not-reported", "no server reported its epochs")]
-        return self.violations.result({"reports": self.reports}, reasons)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -137,9 +129,8 @@ PROMISE = Promise(
     name="epochs",
     statement="A server's {epoch} never decreases, and it enters no {epoch} that it has not accepted.",
     category="safety",
-    check=Epochs,
+    check=check,
     violation_types=(EPOCH_DECREASED, EPOCH_NOT_ACCEPTED),
-    needs=("internals",),
-    rests_on="order",
+    needs=("restarts",),
     stat_labels={"reports": "state reports checked"},
 )

@@ -1,220 +1,149 @@
-"""Promise `evidence`: every established leader shows a quorum of distinct voters, and a quorum of epoch acks.
+"""Promise `evidence`: every established leader shows the quorums that ZAB requires (docs/judging.md, "evidence").
 
-The rule (docs/judging.md, "evidence") is ZAB's: a leader needs a quorum in election, in discovery and in
-synchronization.  While a server leads, its reports carry `evidence`:
+    votes            who voted for it                due once it is established, or if it showed any and then gave up
+    epoch_acks       who acknowledged its epoch      due once it is established
+    newleader_acks   who acknowledged NEWLEADER      due once it is established in phase `broadcast`
 
-================  ======================================================  ============================================
-`votes`           sids (a list, or an object by sid) that voted for it    due from an established leader
-`epoch_acks`      sid -> [current epoch, last zxid] of who acknowledged   due from an established leader
-`newleader_acks`  sids that acknowledged NEWLEADER                        due from one that is established in broadcast
-================  ======================================================  ============================================
+The rules:
 
-`checker.quorums` decides what a quorum is, not the server: only voters count, and each once.  While members
-change, a quorum of any configuration that is possible at the report will do.
-
-*   A leadership (`checker.promises.leadership`) may show its evidence in any of its reports, and in pieces: the sids of
-    each kind count together.  So it is judged when the leadership is over.
-*   A leader that resumes its epoch need not show again what it has shown in it, except under `RunOp.strict_epochs`.
-*   Too little of what is due, or none of it, is a violation.  Votes are judged of a server that was never established
-    too, if it showed any: nobody leads who was not elected.
-*   A server leads because it was elected, so votes that it names once it is established count only where it had shown
-    none before: some servers then give those who acknowledged the epoch, and they may be more than elected it.
-*   A vote for somebody else, or of an older round than the leader's, is no evidence.  The round of a voter that already
-    followed or led is that of an earlier election and is not compared.  What a vote does not say counts as given.
-*   A leadership that lasts until the history ends may show the rest in a report that never arrived: what it lacks is a
-    reason for unknown, unless it was due a second before (in a history that was cut: 30 s before), whatever the error
-    of its clock.
-*   The same goes for a leader that had shown nothing of a kind yet, if it is killed within a second, or paused within a
-    second and then killed.
-
-Only reports of one server are compared, in that server's own order.  Memory: one leadership a host, and one
-entry an epoch.
+1.  A leadership may show each kind in pieces, in any of its reports.  Together they have to be a quorum of some
+    configuration that is possible then.  A leader that may resume its epoch need not show them again.
+2.  Votes that it names once it is established count only if it showed none before: some servers then list their acks.
+3.  A vote for somebody else does not count.  Nor does one of an older round, unless the voter already follows or leads.
+4.  The promise is unknown if the leader had no time: the evidence became due in the last second of the history, or the
+    leader showed none of it and was killed, or paused and then killed, within a second.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Any
+from collections import defaultdict
+from collections.abc import Collection, Iterator
 
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import Op, Process
-from onethrone.checker.intervals import FOREVER
-from onethrone.checker.promises.interface import LEADER_STATES, Promise, Violations, ViolationType
-from onethrone.checker.promises.leadership import Leaderships, ReportedLeadership
-from onethrone.checker.quorums import Quorum
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result
-from onethrone.checker.schema import CastVote, Started, State, Stopped
+from onethrone.checker.facts.fact import Proof
+from onethrone.checker.facts.leaderships import Leadership, hosts_of, leaderships, quorum_at
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Promise, ViolationType
+from onethrone.checker.results import Reason, Result
+from onethrone.checker.schema import CastVote, State
 
-KIND_LABELS = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
+LABELS = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
+RESTS_ON: tuple[Proof, ...] = ("absence", "voters")
 
 GRACE_NS = 1_000_000_000
 """Evidence that became due this shortly before the leader died, or the history ended, is not yet missing."""
 
 NON_VOTERS_MAX = 100
-"""Maximum number of sids of non-voters that are kept for a message."""
+"""Maximum number of sids of non-voters in a message."""
+
+Pieces = list[tuple[Op, Collection[int]]]
+"""The reports that show one kind of evidence, each with its sids."""
 
 
-class PartialEvidence:
-    """The sids that a leadership has shown of one kind of evidence, while they are not yet a quorum."""
-
-    def __init__(self, op: Op, faults: list[dict[str, Any]], quorums: Quorum) -> None:
-        self.sids: set[int] = set()
-        self.quorums = quorums
-        self.first = op.index
-        self.last, self.time, self.faults = op.index, op.time, faults
-
-
-class _EvidencedLeadership(ReportedLeadership):
-    def __init__(self) -> None:
-        super().__init__()
-        self.partial: dict[str, PartialEvidence] = {}
-        self.proven: set[str] = set()
-        """The kinds of which it has shown a quorum."""
-        self.elected_before = False
-        """It showed votes before it was established."""
-        self.required_since: dict[str, Op] = {}
-        """Kind of evidence that it has to show -> the op since which it has to."""
+def check(table: Table) -> Result:
+    """Judges each leadership."""
+    findings, reasons = Findings(table, PROMISE.name), list[Reason]()
+    proven_in: dict[tuple[str, int | None], set[str]] = defaultdict(set)
+    for leadership in leaderships(table):
+        shown = _shown(table, leadership)
+        may_resume = leadership.epoch is not None and not table.run.strict_epochs
+        proven = proven_in[leadership.host, leadership.epoch] if may_resume else set()
+        proven.update(kind for kind, pieces in shown.items() if _is_quorum(table, pieces))
+        if lacking := {kind: op for kind, op in _due(leadership, shown).items() if kind not in proven}:
+            reasons += _judge(table, findings, leadership, lacking, shown)
+    judged = sum(leadership.established is not None for leadership in leaderships(table))
+    if not judged:
+        reasons.append(Reason("no-leader-ever", "no leader was established, so there is no evidence to check"))
+    return findings.result({"leaderships": judged}, reasons)
 
 
-class Evidence:
-    """Checks `evidence` for the group whose state is `cluster`."""
-
-    op_types: tuple[type, ...] = (State, Started, Stopped)
-    state_filter = LEADER_STATES
-
-    def __init__(self, cluster: ClusterState) -> None:
-        self.cluster = cluster
-        self.violations = Violations(PROMISE.name)
-        self.leaderships = Leaderships(_EvidencedLeadership)
-        self._proven: dict[tuple[Process, int], set[str]] = {}
-        """By host and epoch, the kinds of which it has shown a quorum; empty if no leader may resume its epoch."""
-        self.judged = 0
-        self.unfinished: list[Reason] = []
-        """Evidence that a leader had no time to show."""
-
-    def feed(self, op: Op) -> None:
-        """Processes the next op; see `Checker.feed`."""
-        ended, current = self.leaderships.feed(op)
-        if ended is not None:
-            self._end(op.process, ended, op)
-        if current is not None:
-            self._collect(op, op.process, op.value, current)
-
-    def _collect(self, op: Op, host: Process, state: State, leadership: _EvidencedLeadership) -> None:
-        if state.established:
-            leadership.required_since.setdefault("votes", op)
-            leadership.required_since.setdefault("epoch_acks", op)
-            if state.phase == "broadcast":
-                leadership.required_since.setdefault("newleader_acks", op)
-        proof = state.evidence
-        if proof is None:
-            return
-        votes = proof.votes
-        if votes is not None and not (leadership.elected_before and leadership.established is not None):
-            leadership.elected_before = leadership.established is None
-            if isinstance(votes, dict):
-                sid = self.cluster.run.sid(str(host))
-                votes = [voter for voter, vote in votes.items() if _is_for(vote, sid, state)]
-            self._add_sids(op, leadership, "votes", votes)
-        if proof.epoch_acks is not None:
-            self._add_sids(op, leadership, "epoch_acks", proof.epoch_acks)
-        if proof.newleader_acks is not None:
-            self._add_sids(op, leadership, "newleader_acks", proof.newleader_acks)
-
-    def _add_sids(self, op: Op, leadership: _EvidencedLeadership, kind: str, sids: Collection[int]) -> None:
-        if kind in leadership.proven:
-            return
-        quorums, partial = self.cluster.quorums, leadership.partial.get(kind)
-        if quorums.may_be_quorum(sids if partial is None else partial.sids.union(sids)):
-            leadership.proven.add(kind)
-            return
-        if partial is None:
-            partial = leadership.partial[kind] = PartialEvidence(op, self.cluster.active_faults(), quorums)
-        if new := set(sids) - partial.sids:
-            partial.last, partial.time, partial.faults = op.index, op.time, self.cluster.active_faults()
-            partial.quorums = quorums
-            room = NON_VOTERS_MAX - len(partial.sids - quorums.voters)
-            partial.sids.update(new & quorums.voters, sorted(new - quorums.voters)[:room])
-
-    def _end(self, host: Process, leadership: _EvidencedLeadership, ended: Op | None) -> None:
-        """Judges a leadership that the op `ended` ended, or (None) that lasts when the history ends."""
-        required_since, partial = leadership.required_since, leadership.partial
-        self.judged += bool(required_since)
-        if leadership.epoch is not None and not self.cluster.run.strict_epochs:
-            leadership.proven |= self._proven.get((host, leadership.epoch), set())
-            self._proven[host, leadership.epoch] = leadership.proven
-        due = list(required_since) if required_since or ended is None or "votes" not in partial else ["votes"]
-        lacking = [kind for kind in due if kind not in leadership.proven]
-        if not lacking:
-            return
-        early = [kind for kind in lacking if self._had_no_time(leadership, kind, ended)]
-        if early and len(self.unfinished) < VIOLATIONS_MAX:
-            label = " and ".join(KIND_LABELS[kind] for kind in early)
-            leader = f"{host}, established at op {required_since[early[0]].index},"
-            subject = f"the history ends before {leader}" if ended is None else f"{leader} was killed before it"
-            self.unfinished.append(Reason("evidence-pending", f"{subject} showed its {label}", (str(host),)))
-        lacking = [kind for kind in lacking if kind not in early]
-        for kind in lacking:
-            if kind in partial:
-                self._too_few(host, leadership.epoch, KIND_LABELS[kind], partial[kind])
-        missing = [kind for kind in lacking if kind not in partial]
-        if missing:
-            op = required_since[missing[0]]
-            label = " and ".join(KIND_LABELS[kind] for kind in missing)
-            message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {label}"
-            self.violations.add_report(NO_EVIDENCE, message, op, [], self.cluster, epoch=op.value.epoch)
-
-    def _too_few(self, host: Process, epoch_number: int | None, label: str, partial: PartialEvidence) -> None:
-        quorums = partial.quorums
-        voters = sorted(quorums.voters & partial.sids)
-        others = sorted(partial.sids - quorums.voters)
-        ignored = f" (ignoring {others}, which are not voters)" if others else ""
-        epoch = f" epoch {epoch_number}" if epoch_number is not None else ""
-        message = (
-            f"{host} leads{epoch} with {label} from {voters}{ignored}: "
-            f"not a quorum of {sorted(quorums.voters)} (op {partial.last})"
-        )
-        self.violations.add(
-            NO_QUORUM,
-            message,
-            [partial.first, partial.last],
-            [str(host)],
-            partial.faults,
-            partial.time,
-            epoch=epoch_number,
-            shown=len(voters),
-            voters=len(quorums.voters),
-        )
-
-    def _had_no_time(self, leadership: _EvidencedLeadership, kind: str, ended: Op | None) -> bool:
-        """Whether this evidence may be in a report that nobody has, or that the server did not live to write."""
-        if ended is None:
-            ends = self.cluster.horizon
-            return leadership.required_since[kind].latest > (ends if ends != FOREVER else self.cluster.now - GRACE_NS)
-        if ended.f != "stopped" or ended.value.how not in ("signal", "power") or kind in leadership.partial:
-            return False
-        host, ran_until = str(ended.process), ended.earliest
-        if not self.cluster.possible.isdisjoint([("paused", host), ("cpu", host)]):
-            ran_until = min(ran_until, self.cluster.fault_state.paused_at[host])
-        return leadership.required_since[kind].latest > ran_until - GRACE_NS
-
-    def finish(self) -> Result:
-        """Returns the result, after the last op."""
-        for host, leadership in self.leaderships.active.items():
-            self._end(host, leadership, None)
-        none = Reason("no-leader-ever", "no leader was established, so there is no evidence to check")
-        reasons = self.unfinished + ([] if self.judged else [none])
-        return self.violations.result({"leaderships": self.judged}, reasons)
+def _shown(table: Table, leadership: Leadership) -> dict[str, Pieces]:
+    """Applies rules 2 and 3."""
+    shown: dict[str, Pieces] = defaultdict(list)
+    sid, established, has_all_votes = table.run.sid(leadership.host), leadership.established, False
+    for op in leadership.reports:
+        has_all_votes |= op is established and "votes" in shown
+        for kind in LABELS if op.value.evidence else ():
+            sids = getattr(op.value.evidence, kind)
+            if kind == "votes" and isinstance(sids, dict):
+                sids = [voter for voter, vote in sids.items() if _is_for(vote, sid, op.value)]
+            if sids is not None and not (kind == "votes" and has_all_votes):
+                shown[kind].append((op, sids))
+    return shown
 
 
 def _is_for(vote: CastVote, sid: int, state: State) -> bool:
     """Whether this vote is for the leader `sid` in its round, as far as it says."""
-    leader, cast = vote.leader, vote.round
-    if leader is not None and str(leader) != str(sid):  # a sid may stand in quotes
+    if vote.leader is not None and str(vote.leader) != str(sid):  # a sid may stand in quotes
         return False
-    if type(cast) is not int or state.round is None or vote.state in ("FOLLOWING", "LEADING"):
+    if type(vote.round) is not int or state.round is None or vote.state in ("FOLLOWING", "LEADING"):
         return True
-    return cast >= state.round
+    return vote.round >= state.round
+
+
+def _is_quorum(table: Table, pieces: Pieces) -> bool:
+    hosts: set[str] = set()
+    for op, sids in pieces:
+        hosts |= hosts_of(table, sids)
+        if quorum_at(table, op.time).may_be_quorum(hosts):
+            return True
+    return False
+
+
+def _due(leadership: Leadership, shown: Collection[str]) -> dict[str, Op]:
+    """The kinds that it has to show, each with the report since which it has to."""
+    if (established := leadership.established) is None:
+        return {"votes": leadership.reports[0]} if leadership.ended_by and "votes" in shown else {}
+    serving = next((op for op in leadership.reports if op.value.established and op.value.phase == "broadcast"), None)
+    return {"votes": established, "epoch_acks": established} | ({"newleader_acks": serving} if serving else {})
+
+
+def _had_no_time(table: Table, leadership: Leadership, due: Op, has_shown_some: bool) -> bool:
+    """Applies rule 4."""
+    if (end := leadership.ended_by) is None:
+        return due.latest > min(table.horizon, table.last_time - GRACE_NS)
+    if has_shown_some or end.f != "stopped" or end.value.how not in ("signal", "power"):
+        return False
+    pauses = table.when("paused", "cpu", of=leadership.host).may.overlapping(end.earliest, end.latest + 1)
+    return due.latest > min([end.earliest, *(since for since, _ in pauses)]) - GRACE_NS
+
+
+def _judge(
+    table: Table, findings: Findings, leadership: Leadership, lacking: dict[str, Op], shown: dict[str, Pieces]
+) -> Iterator[Reason]:
+    host, missing = leadership.host, []
+    for kind, op in lacking.items():
+        if _had_no_time(table, leadership, op, kind in shown):
+            leader = f"{host}, established at op {op.index},"
+            subject = f"{leader} was killed before it" if leadership.ended_by else f"the history ends before {leader}"
+            yield Reason("evidence-pending", f"{subject} showed its {LABELS[kind]}", (host,))
+        elif kind in shown:
+            _add_too_few(table, findings, leadership, LABELS[kind], shown[kind])
+        else:
+            missing.append(kind)
+    if missing:
+        op, labels = lacking[missing[0]], " and ".join(LABELS[kind] for kind in missing)
+        message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {labels}"
+        findings.add(NO_EVIDENCE, message, [op.index], [host], op.time, rests_on=RESTS_ON, epoch=op.value.epoch)
+
+
+def _add_too_few(table: Table, findings: Findings, leadership: Leadership, label: str, pieces: Pieces) -> None:
+    first = last = pieces[0][0]
+    host, epoch, sids = leadership.host, leadership.epoch, set[int]()
+    for op, more in pieces:
+        if not sids.issuperset(more):
+            last = op
+            sids.update(more)
+    voters = set(map(table.run.sid, quorum_at(table, last.time).voters))
+    ignored = f" (ignoring {sorted(sids - voters)[:NON_VOTERS_MAX]}, which are not voters)" if sids - voters else ""
+    message = (
+        f"{host} leads{'' if epoch is None else f' epoch {epoch}'} with {label} from {sorted(sids & voters)}{ignored}: "
+        f"not a quorum of {sorted(voters)} (op {last.index})"
+    )
+    numbers = {"epoch": epoch, "shown": len(sids & voters), "voters": len(voters)}
+    finding = findings.new(NO_QUORUM, message, [first.index, last.index], [host], last.time, **numbers)
+    findings.append(finding, RESTS_ON)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -240,11 +169,9 @@ PROMISE = Promise(
     name="evidence",
     statement="Every {leader} can show that a quorum voted for it and acknowledged its {epoch}.",
     category="safety",
-    check=Evidence,
+    check=check,
     violation_types=(NO_QUORUM, NO_EVIDENCE),
     needs=("internals",),
-    rests_on="absence",
-    counts_quorums=True,
     is_broken_unclaimed=lambda _: False,  # a system that does not claim it shows no evidence
     stat_labels={"leaderships": "leaders checked"},
 )

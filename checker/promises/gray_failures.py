@@ -1,7 +1,7 @@
 """Promise `gray-failures`: a healthy majority has a leader, even while something beside it half works.
 
 The rule (docs/judging.md, "gray-failures").  A member is *gray* while a verified fault impairs it and it still runs: a
-skewed clock, a failing disk.  A link is gray while it loses or delays too much (`checker.fault_sizes`), or is cut in
+skewed clock, a failing disk.  A link is gray while it loses or delays too much (`checker.facts.sizes`), or is cut in
 one direction, on one port, or in a way that leaves a bridge.  The term is from Huang et al., "Gray Failure", HotOS '17.
 
 While a quorum of healthy voters still reach each other, some server must lead a quorum within the bound of
@@ -11,23 +11,27 @@ While a quorum of healthy voters still reach each other, some server must lead a
      \\       /          so any of the three may lead, as long as a server that it can talk with follows it.
       -- n2 --
 
-Everything else is as for `convergence`, whose checker judges these windows too.  The clock starts again when the
-`Conditions` change.  Many real systems do not keep this promise, and may say so (`checker.gray_faults`).
+Everything else is as for `convergence`.  Many real systems do not keep this promise, and may say so
+(`checker.gray_faults`).
 """
 
 from __future__ import annotations
 
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
 from onethrone.checker.gray_faults import describe
-from onethrone.checker.promises.convergence import Convergence
-from onethrone.checker.promises.interface import PartOf, Promise, ViolationType, by_number
+from onethrone.checker.interface import Promise, ViolationType, by_number
+from onethrone.checker.promises.convergence import judge_waits
 from onethrone.checker.results import Result
 from onethrone.checker.wording import Phrases
 
 
-def judge(convergence: Convergence) -> Result:
-    """Returns the result, from the checker of `convergence` after its last op."""
-    untested = "no healthy majority had a gray member or link beside it for long enough"
-    return convergence.result(convergence.gray, PROMISE.name, GRAY_OUTAGE, untested, {}, [])
+def check(table: Table) -> Result:
+    """Judges the times in which something gray was beside a healthy majority."""
+    findings = Findings(table, PROMISE.name)
+    stats, reasons = judge_waits(table, findings, GRAY_OUTAGE, is_gray=True)
+    untested = "" if stats["proving"] else "no healthy majority had a gray member or link beside it for long enough"
+    return findings.result(stats, reasons, untested)
 
 
 def _no_leader(of: Phrases) -> str:
@@ -48,10 +52,10 @@ PROMISE = Promise(
     name="gray-failures",
     statement="Beside a server or link that half works, a healthy majority still has a {leader} within the time bound.",
     category="liveness",
-    check=PartOf("convergence", judge),
+    check=check,
     violation_types=(GRAY_OUTAGE,),
     needs=("standing leader",),
-    rests_on="absence",
+    claimed_with="convergence",
     is_broken_unclaimed=lambda _: False,
     stat_labels={
         "bound_s": "time bound",

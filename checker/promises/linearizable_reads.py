@@ -1,104 +1,133 @@
 """Promise `linearizable-reads`: a read sees every value that was acknowledged, or read, before it began.
 
-`checker.read_log` finds the stale reads.  This module decides what they mean (docs/judging.md, "linearizable-reads"):
+`checker.facts.values` finds the stale reads.  This module says what they mean (docs/judging.md, "linearizable-reads"):
 
-*   The promise is opt-in.  For a system that does not claim it, stale reads are counted, and none is a violation.
-*   A read that missed a value which a final read lacks too shows a lost write.  Where `durability` is judged, that is
-    its violation.  Such reads only keep this promise from being valid.
-*   The stale reads of one server are one violation, whose proof is the stalest of them.  Those that it answered as a
-    deposed leader are a second one.  Those after a disk lost synced data are kept apart too, and are then withdrawn.
-    So are those that a data fault explains.
-*   It is not tested if no read for which a value was due met a fault (`checker.exposure`).
+1.  The promise is opt-in.  For a system that does not claim it, stale reads are only counted.
+2.  A read that missed a lost value is left to `durability`, if that is judged.  This promise is then unknown.
+3.  The stale reads of one server are one finding, whose proof is the stalest.  Those that it answered as a deposed
+    leader are a second one, and so are those that are in doubt, or that a data fault explains.
+4.  It is tested only by reads that had to find a value, and were answered during a fault or within the time of failure
+    detection after it.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Any
 
+from onethrone.checker.facts import values
+from onethrone.checker.facts.conditions import conditions
+from onethrone.checker.facts.fact import Fact
+from onethrone.checker.facts.forgetting import damage
+from onethrone.checker.facts.intervals import Timeline
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.facts.values import StaleRead
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Promise, ViolationType
 from onethrone.checker.plural import plural
-from onethrone.checker.promises import durability
-from onethrone.checker.promises.durability import UNTRIED, ClientRecord
-from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType
-from onethrone.checker.read_log import ReadLog, StaleRead
-from onethrone.checker.results import DATA_FAULT, Reason, Result, Violation, format_age, seconds
-from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import RunOp
+from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
 from onethrone.checker.wording import Phrases, PromiseSummary
 
 UNTESTED = "no read asked for a value that was already acknowledged or read, and got an answer"
 UNEXPOSED = "no read was answered during a fault, or just after one"
 
 
-def judge(clients: ClientRecord, facts: RunFacts) -> Result:
-    """Judges the promise, after the last op."""
-    run = clients.cluster.run
-    log, lost = clients.read_log, clients.lost_values
-    stale = log.stale
-    if durability.PROMISE.name not in run.unjudged:
-        stale = [read for read in stale if lost[read.value] == UNTRIED]
-    of_lost_values = len(log.stale) - len(stale)
-    stats = _stats(log, stale, of_lost_values)
+def check(table: Table) -> Result:
+    """Judges the stale reads."""
+    known, run = values.of(table), table.run
+    lost = set() if "durability" in run.unjudged else values.lost(table)
+    stale = [read for read in known.stale if read.value not in lost]
+    stats = _stats(table, stale)
     if PROMISE.name in run.unjudged:
-        return Result(PROMISE.name, "unknown", stats=stats if log.checked else {}, judged=False)
-    exposed = stats["met_a_fault"] = log.checked_at.count_near(facts.fault_spans, after_ns=run.detection_ns)
-    merged: dict[tuple[str | None, bool, bool, bool], list[StaleRead]] = {}
+        return Result(PROMISE.name, "unknown", stats=stats if stats["checked"] else {}, judged=False)
+    checked = [*known.fresh, *(read.ok for read in known.stale)]
+    exposed = stats["met_a_fault"] = values.count_exposed(table, checked, after_ns=run.detection_ns)
+    findings, alike = Findings(table, PROMISE.name), defaultdict(list)
     for read in stale:
-        excused = facts.after_lost_sync(read.ok.time, read.ok.index)
-        merged.setdefault((read.ok.server, read.successor is not None, excused, bool(read.causes)), []).append(read)
-    violations = Violations(PROMISE.name)
-    for reads in merged.values():
-        _accuse(violations, run, reads, clients.dirty_values)
+        doubt = table.doubt(["presence"], [str(read.ok.server)], read.ok.time, read.ok.time)
+        is_damage = bool(damage.causes_of_miss(table, read.ok, read.value))
+        alike[read.ok.server, bool(_successor(table.written, read.invoke)), doubt, is_damage].append(read)
+    for reads in alike.values():
+        _accuse(table, findings, reads)
     reasons = []
-    if of_lost_values and not stale:
-        message = f"{plural(of_lost_values, 'read')} missed values that were lost, which durability reports"
+    if known.stale and not stale:
+        message = f"{plural(len(known.stale), 'read')} missed values that were lost, which durability reports"
         reasons.append(Reason("values-lost", message))
-    return violations.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if log.checked else UNTESTED)
+    return findings.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if checked else UNTESTED)
 
 
-def _stats(log: ReadLog, stale: list[StaleRead], of_lost_values: int) -> dict[str, Any]:
-    stats: dict[str, Any] = {"checked": log.checked, "stale": len(stale) + log.more_stale}
+def _stats(table: Table, stale: list[StaleRead]) -> dict[str, Any]:
+    known = values.of(table)
+    stats: dict[str, Any] = {"checked": len(known.fresh) + len(known.stale), "stale": len(stale)}
     if stale:
         stats["longest_stale_s"] = seconds(max(read.age_ns for read in stale))
-        stats["from_deposed_leaders"] = sum(read.successor is not None for read in stale)
+        stats["from_deposed_leaders"] = sum(bool(_successor(table.written, read.invoke)) for read in stale)
         stats["stale_by_server"] = dict(Counter(read.ok.server for read in stale if read.ok.server))
-    if of_lost_values:
-        stats["of_lost_values"] = of_lost_values
-    return stats | {"refused_by_cut_off_leaders": log.refused}
+    if len(stale) < len(known.stale):
+        stats["of_lost_values"] = len(known.stale) - len(stale)
+    return stats | {"refused_by_cut_off_leaders": sum(_is_cut_off(table.written, op) for op, _ in known.unanswered)}
 
 
-def _accuse(violations: Violations, run: RunOp, reads: list[StaleRead], dirty_values: set[int]) -> None:
-    worst = max(reads, key=lambda read: read.age_ns)
-    server, commit, leader = worst.ok.server, worst.commit, run.words.leader
-    deposed = f" while it still acted as {leader}, although {worst.successor} had taken over"
-    if commit is None:
-        since = f"committed at least {format_age(worst.age_ns / 1e9)} earlier"
-    else:
-        verb = "acknowledged" if commit.f == "create" else "returned to a client"
-        since = f"{verb} {format_age(worst.age_ns / 1e9)} earlier, in op {commit.index}"
+def _accuse(table: Table, findings: Findings, reads: list[StaleRead]) -> None:
+    worst, run = max(reads, key=lambda read: read.age_ns), table.run
+    server, successor = worst.ok.server, _successor(table.written, worst.invoke)
+    deposed = f" while it still acted as {run.words.leader}, although {successor} had taken over" if successor else ""
     message = (
-        f"{server or 'a server'} answered {plural(len(reads), 'stale read')}{deposed if worst.successor else ''}: "
-        f"{'the stalest' if len(reads) > 1 else 'it'} (op {worst.ok.index}) missed {worst.value}, which was {since}"
+        f"{server or 'a server'} answered {plural(len(reads), 'stale read')}{deposed}: "
+        f"{'the stalest' if len(reads) > 1 else 'it'} (op {worst.ok.index}) missed {worst.value}, which was "
+        f"{'acknowledged' if worst.commit.f == 'create' else 'returned to a client'} "
+        f"{format_age(worst.age_ns / 1e9)} earlier, in op {worst.commit.index}"
     )
-    if run.read_mode:
-        message += f" (read mode: {run.read_mode})"
-    violations.add(
+    finding = findings.new(
         STALE_READ,
-        message,
-        [worst.invoke.index, worst.ok.index, *([] if commit is None else [commit.index])],
+        f"{message} (read mode: {run.read_mode})" if run.read_mode else message,
+        [worst.invoke.index, worst.ok.index, worst.commit.index],
         [server] if server else [],
-        worst.causes or worst.faults,
-        worst.ok.time,
-        leader=worst.successor,
+        worst.invoke.time,  # for the faults: a paused server answers only when its pause is over
         reads=len(reads),
         value=worst.value,
-        dirty=1 if worst.value in dirty_values else None,
+        dirty=1 if worst.value in values.dirty(table) else None,
         age_s=round(worst.age_ns / 1e9, 6),
         first_s=seconds(min(read.invoke.time for read in reads)),
         last_s=seconds(max(read.ok.time for read in reads)),
     )
-    if worst.causes and violations.count == len(violations.listed):
-        violations.listed[-1].excuse = DATA_FAULT
+    finding.time, finding.leader = worst.ok.time, successor
+    findings.append(finding, ["presence"], causes=damage.causes_of_miss(table, worst.ok, worst.value))
+
+
+# ---- who was asked ---------------------------------------------------------------------------------------------------
+
+
+@derived
+def _leaders(table: Table) -> Timeline[dict[str, Fact]]:
+    return table.timeline(["leads"], "recorded", lambda facts: {fact.host: fact for fact in facts})
+
+
+def _may_have_quorum(table: Table, host: str, time: int) -> bool:
+    now = conditions(table, "sure").at(time)
+    return host not in now.stopped and now.has_quorum(host, now.voters)
+
+
+def _successor(table: Table, invoke: Op) -> str | None:
+    """The host that had taken over, if the read's server still believed that it led."""
+    leaders, time = _leaders(table).at(invoke.time), invoke.time
+    if invoke.server not in leaders or len(leaders) == 1:
+        return None
+
+    def recency(host: str) -> tuple[int, bool, int, str]:
+        ((since, _),) = table.when("leads", of=host).recorded.overlapping(time, time + 1)
+        return leaders[host].epoch or 0, _may_have_quorum(table, host, time), since, host
+
+    latest = max(leaders, key=recency)
+    return None if latest == invoke.server else latest
+
+
+def _is_cut_off(table: Table, invoke: Op) -> bool:
+    """Whether a read went to a leader that was paused, without a quorum, or replaced."""
+    if invoke.server not in _leaders(table).at(invoke.time):
+        return False
+    return bool(_successor(table, invoke)) or not _may_have_quorum(table, str(invoke.server), invoke.time)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -158,7 +187,8 @@ PROMISE = Promise(
     name="linearizable-reads",
     statement="A read sees every value that was acknowledged, or read, before it began.",
     category="safety",
-    check=FromRecord(ClientRecord, judge),
+    check=check,
+    per_group=False,
     violation_types=(STALE_READ,),
     needs=("clients",),
     opt_in=True,

@@ -1,302 +1,325 @@
 """Promise `no-crash`: a server exits only when something explains it (docs/judging.md, "no-crash").
 
-The rules.  The first that applies to a `stopped` decides:
+The model.  A server that we have stopped is *rejoining* until it next leads, follows or observes, in any group.  If its
+system may report no followers, that lasts at most `boot_s` from its first state.  An *abort* is `Stopped.is_abort`.
 
-1.  It is ours if we asked for it, or if a fault on the server's process, disk, data or name may have been active.
-2.  It is by design if the system declares it, and a fault that permits it is active or has just ended, or the
-    run is stopping its servers.
-3.  It is in doubt if it was a SIGKILL, or if nobody knows how the process ended.  The run is then unknown.
-    So is an exit of rule 5, after a service has exited by itself.
-4.  It is explained if the server has not rejoined since a fault of rule 1.  A server that may be no member is free
-    to exit in any way, unless that is only because of a removal that fails, or it has joined by an accepted addition.
-5.  Any other is a crash.  Partitions, delays, pauses and clocks explain none, and no later restart hides it.
+    n1 killed ---- restarted ------------------- follows n2 ------------->
+    |<--- ours --->|<-- only an abort is a crash -->|<-- any exit is -->
 
-    n1 killed ---- restarted ---- follows n2 ------------------>
-    |<--- ours --->|<- explained ->|<------- a crash ---------->
+The rules.  The first that applies to an exit decides:
 
-An exit concerns a process, not a group, so a run has one `ExitRecord`.  A candidate's exits are not judged.
+1.  It is ours if we asked for it, if a kill may have caused it, or if it may be part of our shutdown.
+2.  It is explained during a fault of the server's data or own name, and while its disk is `broken`.
+3.  It is by design if the system declares it, and a fault that permits it is at most `boot_s` ago, or the run ends.
+4.  A server that may be no member is free to exit.
+5.  After a SIGKILL that we did not send, the run is unknown.
+6.  It is explained until the server has rejoined after a fault of rule 2, or after a power cut that the system does
+    not claim to survive; for `boot_s` if it kept its role.  So it is while its data is `suspect`, and if it got a wrong
+    name for a peer while it was rejoining.
+7.  While the server is rejoining, it is only counted, unless it is an abort.
+8.  Any other is a crash, whatever restarts the server.  If nobody knows how it ended, the run is unknown.
 
-Memory: at most `EXITS_MAX` exits that nothing explains.
+A server that never gets past the exits of rule 7 *cannot start*.  That is a violation if it was tried again after the
+last fault had ended, and the run went on for one bound of `convergence` after that fault.  Otherwise it is unknown.
+
+The abort of a child that serves is judged by the same rules.  Any other death of one is only named.  A candidate's
+exits are not judged.  The store of a lease is not under test, so its crash makes the run unknown.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
-from typing import Any, ClassVar, Final, NamedTuple
+from collections.abc import Iterator
+from itertools import pairwise, takewhile
+from typing import Any, Final, Literal, NamedTuple
 
-from onethrone.checker import services
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.facts import members, names
+from onethrone.checker.facts.fact import Fact
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.table import Table, derived, last_until
+from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.intervals import FOREVER
-from onethrone.checker.member_record import CONTRADICTED
-from onethrone.checker.membership import NONE
+from onethrone.checker.interface import Promise, ViolationType
 from onethrone.checker.name_outages import name_outage
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.interface import FromRecord, Promise, Violations, ViolationType
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
-from onethrone.checker.run_facts import RunFacts
-from onethrone.checker.schema import FaultOp, Phase, Reconfigure, State, Stopped
+from onethrone.checker.schema import Stopped
 from onethrone.checker.wording import Phrases, PromiseSummary
 
-EXITS_MAX: Final = 1000
-"""Maximum number of unexplained exits that are kept."""
+POWER_CUT: Final = "power-cut"
+"""The kind of fault that loses unsynced data.  Its effects are those of a kill."""
 
-
-class Exit(NamedTuple):
-    """A `stopped` that nothing has explained so far, with the faults of its time."""
-
-    op: Op
-    faults: list[dict[str, Any]]
-    doubt: str
-    """The code of the reason why it is not surely a crash; empty if there is none."""
-    removals: tuple[str, ...] = ()
-    """The changes that explain it, unless they all fail."""
-    addition: Reconfigure | None = None
-    """The change by which its server had joined.  That explains it if it stays undecided."""
-
-    @property
-    def message(self) -> str:
-        """What happened, with the server's own words."""
-        stopped: Stopped = self.op.value
-        words = str(stopped.reason or next(iter(stopped.last_lines), ""))
-        event = f"{self.op.process} {stopped.describe()} (op {self.op.index})"
-        return f"{event}, {_CONCLUSIONS[self.doubt]}" + (f": {words[:200]!r}" if words and not self.doubt else "")
-
-
-_CONCLUSIONS: Final = {
-    "": "and no fault explains that",
-    "killed": "and no fault sent that signal",
-    "crashed": "and no fault explains that, but how it ended is not known",
-    "in-doubt": "perhaps because of a fault whose effects are not known",
-    "service-exited": "perhaps because a service exited",
-    CONTRADICTED: "perhaps because it was no member",
+Cause = Literal["ours", "explained", "by_design", "non_members", "rejoining", "children", "killed", "crash"]
+COUNTED: Final = {
+    "explained": "exits that a fault explains",
+    "by_design": "exits by design",
+    "non_members": "exits of servers that were no members",
+    "rejoining": "exits while rejoining",
 }
 
 
-def _has_rejoined(state: State | None) -> bool:
-    return state is not None and state.has_joined
+class Exit(NamedTuple):
+    """A `stopped` or a `child-exited`, and what it counts as."""
+
+    op: Op
+    cause: Cause
 
 
-class ExitRecord:
-    """Sorts the exits of a run's servers by the rules above.
-
-    Args:
-        cluster: What all groups share.  The caller feeds it each op first.
-        groups: Returns the state of each group.
-    """
-
-    election: ClassVar[ElectionKind] = AMONG_SERVERS
-
-    def __init__(self, cluster: ClusterState, groups: Callable[[], list[ClusterState]]) -> None:
-        self.cluster = cluster
-        self.rejoining: dict[str, int] = {}
-        """By host, the time in ns until which a past fault explains an exit, unless the server rejoins first."""
-        self.unexplained: list[Exit] = []
-        self.counts: Counter[str] = Counter()
-        """The exits `by_design`, those `explained` because the server had not rejoined, and those of `non_members`."""
-        self._misnamed: list[Op] = []
-        self._groups = groups
-        self._candidates = frozenset(cluster.run.candidates)
-        self._hit = 0
-        """The hosts whose process, disk, data or name a fault may affect now."""
-        self._hit_until: dict[str, int] = {}
-        """The time, in ns, at which each host last left that set."""
-        self._bad_disks = 0
-        """Those of them with a fault of the disk or the name that did not fail to start."""
-        self._kinds_until: dict[str, int] = {}
-        """The time, in ns, of the last step of each kind of fault, other than one that failed."""
-        self._last_stops: dict[str, Op] = {}
-        """The first `stopped` of each server since its last start."""
-        self._end_at = FOREVER
-        """The time, in ns, at which the phase `end` began."""
-        self._marks_shutdown = False
-        """Whether the history says which exits in the phase `end` we asked for."""
-
-    def feed(self, op: Op) -> None:
-        """Processes the next sorted op that is not a `state` or `stored`."""
-        if type(op.value) is FaultOp:
-            if op.type in ("ok", "info") and op.value.step != "arm":
-                self._kinds_until[op.f] = op.time
-            self._note_faults(op)
-        elif op.f == "started":
-            self._last_stops.pop(str(op.process), None)
-            self._note_faults(op)
-        elif type(op.value) is Phase and op.value.phase == "end":
-            self._end_at = min(self._end_at, op.time)
-        elif type(op.value) is Stopped and op.process not in self._candidates:
-            self._feed_stop(op, str(op.process), op.value)
-        elif type(op.value) is Reconfigure and op.type == "invoke" and op.value.action == "remove":
-            self.unexplained = [  # a clock error can sort an exit ahead of its removal
-                one._replace(removals=(*one.removals, op.value.change))
-                if one.op.process == op.value.host and one.op.latest >= op.time
-                else one
-                for one in self.unexplained
-            ]
-
-    def feed_state(self, op: Op, state: State) -> None:
-        """Processes a `state` of a host that is in `rejoining`."""
-        host, run = str(op.process), self.cluster.run
-        if self.cluster.running[host] is False:  # a late line of the previous process
-            return
-        if _has_rejoined(state):
-            del self.rejoining[host]
-        elif "convergence" in run.unjudged:  # it may never report that it follows
-            self.rejoining[host] = min(self.rejoining[host], op.time + run.boot_ns)
-
-    def _note_faults(self, op: Op) -> None:
-        cluster = self.cluster
-        effects, possible = cluster.effects, cluster.fault_state.possible
-        disks = effects.may_exit(possible)
-        hit = (possible | possible >> effects.first["data"]) & effects.downs | disks
-        if not hit | self._hit:
-            return
-        for host in effects.hosts_in(self._hit & ~hit):
-            self._hit_until[host] = cluster.now  # a `started` may be sorted behind ops of a later time
-            if cluster.running[host]:  # the fault has restarted it, whether or not it reports that
-                self._last_stops.pop(host, None)
-        for host in effects.hosts_in(self._bad_disks & ~disks):
-            # A server that kept its role has nothing to rejoin, but may still act on an error that it has seen.
-            kept_role = any(_has_rejoined(group.states[host]) for group in self._groups())
-            self.rejoining[host] = op.time + cluster.run.boot_ns if kept_role else FOREVER
-        for host in effects.hosts_in(hit & cluster.fault_state.stopped):
-            self.rejoining[host] = FOREVER
-        if self.unexplained and (begun := hit & ~self._hit):  # a clock error can sort an exit ahead of its fault
-            self.unexplained = [
-                one for one in self.unexplained if one.op.latest < op.time or not begun & effects.down[_host(one)]
-            ]
-        self._hit, self._bad_disks = hit, self._bad_disks & disks if op.type == "invoke" else disks
-
-    def _feed_stop(self, op: Op, host: str, stopped: Stopped) -> None:
-        fault_state, membership = self.cluster.fault_state, self.cluster.members.membership
-        self._marks_shutdown |= bool(stopped.asked) and fault_state.phase == "end"
-        first = self._last_stops.get(host)
-        if first is not None and (None in (first.value.pid, stopped.pid) or first.value.pid == stopped.pid):
-            self._merge(first, stopped)
-            return
-        self._last_stops[host] = op
-        unexplained = len(self.unexplained)
-        if stopped.asked or stopped.how == "power" or self._hit & self.cluster.effects.down[host]:
-            self.rejoining[host] = FOREVER
-        elif op.earliest <= self._hit_until.get(host, -FOREVER):
-            pass
-        elif self._is_permitted(op, stopped):
-            self.counts["by_design"] += 1
-        elif not stopped.is_sigkill and self._is_rejoining(op, host):
-            self.counts["explained"] += 1
-        elif membership.roles[host] == NONE and self._joined_by(host) is None:
-            self.counts["non_members"] += 1
-        elif len(self.unexplained) < EXITS_MAX:
-            removals = [one.change for one in membership.undecided if one.host == host and one.action == "remove"]
-            faults, doubt = fault_state.active_faults(), self._doubt(stopped)
-            self.unexplained.append(Exit(op, faults, doubt, tuple(removals), self._joined_by(host)))
-        if fault_state.names.is_watching and len(self.unexplained) == unexplained:
-            self._note_own_name(op, stopped)
-
-    def _joined_by(self, host: str) -> Reconfigure | None:
-        """Returns the accepted change that makes a member of a spare or removed host, if its server has joined."""
-        members = self.cluster.members
-        change = members.membership.accepted(host) if members.membership.roles[host] == NONE else None
-        is_joining = members.roles.joining & self.cluster.effects.down[host]
-        return None if change is None or change.action == "remove" or is_joining else change
-
-    def _note_own_name(self, op: Op, stopped: Stopped) -> None:
-        is_ours = stopped.asked or stopped.how == "power" or stopped.is_sigkill or stopped.is_graceful
-        if not is_ours and len(self._misnamed) < VIOLATIONS_MAX and self._name_outage(op):
-            self._misnamed.append(op)
-
-    def _name_outage(self, op: Op) -> list[Violation]:
-        host, cluster = str(op.process), self.cluster
-        faults = cluster.fault_state.names.causes([host], op.time - cluster.run.boot_ns, op.time)[:1]  # the latest
-        what = f"{host} {op.value.describe()}"
-        return name_outage(PROMISE.name, "exit", what, [host], faults, (op.time, op.time))
-
-    def name_outages(self) -> list[Violation]:
-        """Returns the exits that a server's own name may explain, after the last op."""
-        return [outage for op in self._misnamed for outage in self._name_outage(op)]
-
-    def _merge(self, first: Op, again: Stopped) -> None:
-        """A server may report its own exit before its host does.  Only the host knows whether we asked for it."""
-        if again.asked and first.value.is_graceful:
-            self.unexplained = [one for one in self.unexplained if one.op is not first]
-
-    def _is_permitted(self, op: Op, stopped: Stopped) -> bool:
-        if stopped.permitted_by and self.cluster.fault_state.phase == "end":  # a leader loses its quorum then
-            return True
-        since = op.earliest - self.cluster.run.boot_ns
-        active = {fault["f"] for fault in self.cluster.active_faults()}
-        return any(kind in active or self._kinds_until.get(kind, -FOREVER) >= since for kind in stopped.permitted_by)
-
-    def _is_rejoining(self, op: Op, host: str) -> bool:
-        is_recent = op.earliest <= self.rejoining.get(host, -FOREVER)
-        return is_recent or any(group.may_fail_on_data(host) for group in self._groups())
-
-    def _doubt(self, stopped: Stopped) -> str:
-        if stopped.is_sigkill:
-            return "killed"
-        if stopped.how not in ("exit", "signal") or (stopped.how == "signal" and stopped.code is None):
-            return "crashed"
-        return "in-doubt" if self.cluster.fault_state.possible >> self.cluster.effects.unknown_from else ""
-
-    def findings(self, facts: RunFacts) -> list[Exit]:
-        """Returns the exits that nothing explains, after the last op."""
-        is_complete = facts.end is not None and facts.end.complete
-        if self.cluster.fault_state.phase is None and not is_complete:  # the servers never came up; the run says why
-            return []
-        exits = [one for one in self.unexplained if not self._may_be_shutdown(one, is_complete, facts)]
-        return [
-            one._replace(doubt=one.doubt or self._later_doubt(one, facts)) for one in exits if not self.was_outside(one)
-        ]
-
-    def was_outside(self, one: Exit) -> bool:
-        """Whether its server may have been no member, after the last op."""
-        members = self.cluster.members
-        is_undecided = one.addition is not None and members.membership.is_undecided(one.addition)
-        return is_undecided or not members.failed.issuperset(one.removals)
-
-    def _later_doubt(self, one: Exit, facts: RunFacts) -> str:
-        contradiction = self.cluster.members.contradiction
-        if contradiction is not None and one.op.time >= contradiction[0]:
-            return CONTRADICTED
-        if self.cluster.lines_missing:
-            return "in-doubt"
-        return "service-exited" if services.failure(facts.service_exits, one.op.time) else ""
-
-    def _may_be_shutdown(self, one: Exit, is_complete: bool, facts: RunFacts) -> bool:
-        stopped: Stopped = one.op.value
-        if stopped.is_graceful and (not is_complete or self._end_at == FOREVER or _host(one) in facts.gaps):
-            return True
-        if one.op.latest < self._end_at:
-            return False
-        if stopped.pid is None:
-            return stopped.is_graceful or stopped.how is None
-        return stopped.is_graceful and not self._marks_shutdown
-
-    def store_reasons(self, facts: RunFacts) -> list[Reason]:
-        """With a lease, the store is not under test.  So its crash accuses nobody, and makes the run unknown."""
-        return [_reason(one) for one in self.findings(facts)[:VIOLATIONS_MAX]]
-
-
-def _host(one: Exit) -> str:
-    return str(one.op.process)
-
-
-def _reason(one: Exit) -> Reason:
-    return Reason(one.doubt or "crashed", f"at {seconds(one.op.time)} s, {one.message}", (_host(one),))
-
-
-def _judge(record: ExitRecord, facts: RunFacts) -> Result:
-    violations, exits = Violations(PROMISE.name), record.findings(facts)
-    for one in exits:
-        if not one.doubt:
-            numbers = {"signal" if one.op.value.how == "signal" else "status": one.op.value.code}
-            violations.add(CRASH, one.message, [one.op.index], [_host(one)], one.faults, one.op.time, **numbers)
-    removed = Counter("non_members" for one in record.unexplained if record.was_outside(one))
-    stats = {"crashes": violations.count, **(record.counts + removed)}
-    result = violations.result(stats, [_reason(one) for one in exits if one.doubt][:VIOLATIONS_MAX])
-    result.name_outages = record.name_outages()
+def check(table: Table) -> Result:
+    """Judges the exits of all servers.  An exit concerns a process, so this takes the run's table."""
+    came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
+    by_host = [list(_exits(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates]
+    exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
+    findings, reasons = Findings(table, PROMISE.name), []
+    for op, cause in exits:
+        if cause == "killed":
+            reasons.append(_reason("killed", op, "and no fault sent that signal"))
+        elif cause == "crash":
+            reasons += _accuse(table, findings, CRASH, op, "and no fault explains that")
+    for own in by_host:
+        reasons += _judge_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
+    result = findings.result(_stats(exits), reasons)
+    result.stats["crashes"] = len(result.violations) + result.more_violations
+    result.name_outages = list(_name_outages(table, exits))[:VIOLATIONS_MAX]
     return result
+
+
+def store_reasons(table: Table) -> list[Reason]:
+    """Returns why the exits of a lease's store make the run unknown."""
+    result = check(table)
+    crashes = [
+        Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in result.violations
+    ]
+    return [*crashes, *result.unknown]
+
+
+# ---- what each exit counts as ----------------------------------------------------------------------------------------
+
+
+def _exits(table: Table, host: str) -> Iterator[Exit]:
+    previous_at, ours_at = -FOREVER, None
+    for op, *repeats in _reports(table, host):
+        # Only the host knows whether we asked for an exit that the server has reported first.
+        was_asked = op.value.asked or (op.value.is_graceful and any(one.value.asked for one in repeats))
+        if op.f == "child-exited" and not op.value.is_abort:
+            yield Exit(op, "children")
+        elif was_asked or _may_be_kill(table, op, previous_at):
+            ours_at = op.time
+            yield Exit(op, "ours")
+        elif _may_be_shutdown(table, op):
+            yield Exit(op, "ours")
+        else:
+            is_rejoining = ours_at is not None and op.time <= _rejoined_at(table, host, ours_at)
+            yield Exit(op, _cause(table, op, previous_at, is_rejoining or op.time in _after_kills(table, host)))
+        previous_at = op.time if op.f == "stopped" else previous_at
+
+
+def _reports(table: Table, host: str) -> list[list[Op]]:
+    """Returns the reports of each exit.  The server and its host may both send one."""
+    exits: list[list[Op]] = []
+    same: list[Op] = []
+    for op in table.by_host("started", "stopped", "child-exited")[host]:
+        if op.f == "started":
+            same = []
+        elif op.f == "child-exited":
+            exits.append([op])
+        elif same and _is_same_process(table, same[0], op):
+            same.append(op)
+        else:
+            exits.append(same := [op])
+    return exits
+
+
+def _is_same_process(table: Table, first: Op, second: Op) -> bool:
+    if None not in (first.value.pid, second.value.pid):
+        return bool(first.value.pid == second.value.pid)
+    return not table.when("stopped", of=str(first.process)).recorded.gaps(first.time, second.time)
+
+
+@derived
+def _attempted(table: Table, host: str, *kinds: str) -> Intervals:
+    """When one of these facts may hold.  A step that fails was undone, but may have ended the server first."""
+    effects = {Fact("disk" if kind == "broken" else kind, host) for kind in kinds}
+    failed = (one for one in table.faults if one.pending("fail") and effects & one.listed_in(one.ops[0]))
+    tries = (one.pending("fail") for one in failed if "broken" not in kinds or one.value.size is None)
+    return union([table.when(*kinds, of=host).may, *tries])
+
+
+def _may_be_kill(table: Table, op: Op, previous_at: int) -> bool:
+    """A fault lasts until its host has restarted the server, so the new process may fail within it."""
+    host = str(op.process)
+    kills = _attempted(table, host, "down").overlapping(op.earliest - 1, op.latest + 1)
+    started = last_until(table.by_host("started")[host], op.time - 1)
+    killed = table.when("down", of=host).recorded
+    is_first = any(
+        previous_at < since and not (started and killed.within(since, started.earliest)) for since, _ in kills
+    )
+    return op.value.how == "power" or is_first or bool(kills and not op.value.is_failure)
+
+
+def _may_be_shutdown(table: Table, op: Op) -> bool:
+    """Only a host's report, which has a `pid`, says that we asked.  That may be lost, and early versions lack it."""
+    stopped: Stopped = op.value
+    is_late = op.latest >= table.shutdown_at
+    if not stopped.is_graceful:
+        return is_late and stopped.how is None and stopped.pid is None
+    is_orderly = table.end and table.end.complete and table.shutdown_at < FOREVER
+    losses = (doubt for doubt in table.doubts if doubt.reason.code == "events-missing")
+    if not is_orderly or any(doubt.concerns(["absence"], [str(op.process)]) for doubt in losses):
+        return True
+    marked = (one.value.asked for one in table.ops("stopped") if one.time >= table.shutdown_at)
+    return is_late and (stopped.pid is None or not any(marked))
+
+
+def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
+    """Applies rules 2 to 8."""
+    host = str(op.process)
+    if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
+        return "explained"
+    if any(_permitted(table, kind).touches(op.earliest, op.latest) for kind in op.value.permitted_by):
+        return "by_design"
+    if _may_be_outsider(table, op):
+        return "non_members"
+    if op.value.is_sigkill:
+        return "killed"
+    is_misled = is_rejoining and table.when("names", of=host).may.touches(previous_at, op.latest)
+    if is_misled or _damaged(table, host).touches(op.time, op.time):
+        return "explained"
+    return "rejoining" if is_rejoining and not op.value.is_abort else "crash"
+
+
+@derived
+def _permitted(table: Table, kind: str) -> Intervals:
+    """When an exit that this kind of fault permits is by design.  In our shutdown, a leader loses its quorum."""
+    faults = (one for one in table.faults if one.f == kind and any(step.outcome != "fail" for step in one.steps))
+    return Intervals([*((one.since, one.until + table.run.boot_ns) for one in faults), (table.shutdown_at, FOREVER)])
+
+
+def _may_be_outsider(table: Table, op: Op) -> bool:
+    """With hindsight, a refused change never happened, and a server that has joined by an accepted one is a member."""
+    host, changes = str(op.process), members.changes(table)
+    own = [one for one in table.ops("reconfigure") if one.value.host == host and one.value.change not in changes.failed]
+    if not table.when("outsider", of=host).may.touches(op.time, op.latest):
+        return False
+    latest = {"remove": op.latest, "promote": -FOREVER}  # a clock error can sort an exit ahead of its removal
+    if not (steps := [one for one in own if one.time <= latest.get(one.value.action, op.time)]):
+        return table.run.ensemble[host].role == "spare"
+    change = steps[-1].value
+    if change.action == "remove" or changes.membership.is_undecided(change):
+        return True
+    is_voter = op.time in table.when("voter", of=host).sure
+    return not is_voter and (steps[-1].type != "ok" or op.time in table.when("joining", of=host).may)
+
+
+# ---- rejoining -------------------------------------------------------------------------------------------------------
+
+
+@derived
+def _in_any_group(table: Table, host: str, *kinds: str) -> Intervals:
+    return union(group.when(*kinds, of=host).recorded for group in table.groups.values())
+
+
+@derived
+def _states(table: Table, host: str, has_joined: bool) -> Intervals:
+    """The instants at which the running server reported that it has joined, or that it has not."""
+    ops = (op for group in table.groups.values() for op in group.by_host("state")[host])
+    instants = Intervals((op.time, op.time + 1) for op in ops if op.value.has_joined == has_joined)
+    return instants - table.when("stopped", of=host).recorded
+
+
+def _rejoined_at(table: Table, host: str, time: int) -> int:
+    """When the server had rejoined after this time.  One that kept its role may still act on an error that it saw."""
+    joined_at = _in_any_group(table, host, "joined").first_from(time)
+    if joined_at == time:
+        return min(_states(table, host, True).first_from(time + 1), time + table.run.boot_ns)
+    if "convergence" in table.run.unjudged:
+        return min(joined_at, _states(table, host, False).first_from(time) + table.run.boot_ns)
+    return joined_at
+
+
+def _until_rejoined(table: Table, host: str, faults: Intervals) -> Intervals:
+    return Intervals((since, _rejoined_at(table, host, until - 1)) for since, until in faults)
+
+
+@derived
+def _after_kills(table: Table, host: str) -> Intervals:
+    """A killed server may have no `stopped`."""
+    return _until_rejoined(table, host, table.when("down", of=host).recorded & table.when("stopped", of=host).recorded)
+
+
+@derived
+def _damaged(table: Table, host: str) -> Intervals:
+    """When rule 6 holds, apart from the names of peers."""
+    faults, down = table.when("broken", "name", of=host).may, Fact("down", host)
+    if not table.run.survives_power_cut:
+        cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
+        faults |= cuts & table.when("stopped", of=host).recorded
+        faults |= Intervals((op.time, op.time + 1) for op in table.by_host("stopped")[host] if op.value.how == "power")
+    return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
+
+
+def _judge_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> list[Reason]:
+    """Finds out whether a server cannot start."""
+    own = [one for one in exits if one.cause != "ours" and one.op.time < table.stopping_at]
+    if not own or (host := str(own[-1].op.process)) in table.hosts("outsider", FOREVER - 1):
+        return []
+    unrecovered = takewhile(lambda one: _rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
+    if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
+        return []
+    last, healed_at = failed[0], max((fault.until for fault in table.faults), default=0)
+    stopped = table.when("stopped", of=host).recorded
+    unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
+    started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)
+    cycle_ns = max((later.time - earlier.time for later, earlier in pairwise(failed[:3])), default=0)
+    if table.stopping_at - started_at > 2 * cycle_ns:  # its last process has outlived those that failed
+        return []
+    was_retried = len(failed) > 1 and stopped.within(healed_at, last.earliest)
+    if not was_retried or table.judged_until - healed_at < table.run.convergence_ns:
+        return [_reason("crashed", last, "and never rejoined")]
+    conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
+    return _accuse(table, findings, CANNOT_START, last, conclusion)
+
+
+# ---- findings --------------------------------------------------------------------------------------------------------
+
+
+def _accuse(table: Table, findings: Findings, kind: ViolationType, op: Op, conclusion: str) -> list[Reason]:
+    """Adds a finding, or returns why there is none."""
+    stopped: Stopped = op.value
+    if not (stopped.is_failure or stopped.is_graceful):
+        return [_reason("crashed", op, f"{conclusion}, but how it ended is not known")]
+    if _attempted(table, str(op.process), "unknown").touches(op.earliest, op.latest):
+        return [_reason("in-doubt", op, "perhaps because of a fault whose effects are not known")]
+    numbers = {"signal" if stopped.how == "signal" else "status": stopped.code}
+    finding = findings.new(kind, _describe(op, conclusion), [op.index], [str(op.process)], op.time, **numbers)
+    findings.append(finding, ("presence", "exit") if kind is CRASH else ("presence", "exit", "absence"))
+    return []
+
+
+def _describe(op: Op, conclusion: str) -> str:
+    stopped: Stopped = op.value
+    who = op.process if op.f == "stopped" else f"a child of {op.process}'s server ({stopped.program[:50]})"
+    words = "" if stopped.is_sigkill else stopped.last_words[:200]
+    return f"{who} {stopped.describe()} (op {op.index}), {conclusion}" + (f": {words!r}" if words else "")
+
+
+def _reason(code: str, op: Op, conclusion: str) -> Reason:
+    return Reason(code, f"at {seconds(op.time)} s, {_describe(op, conclusion)}", (str(op.process),))
+
+
+def _stats(exits: list[Exit]) -> dict[str, Any]:
+    stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in COUNTED))
+    if children := [op for op, cause in exits if op.f == "child-exited" and cause != "crash"]:
+        stats |= {"children": len(children), "first_child": _describe(children[0], "which counts as no crash")}
+    return stats
+
+
+def _name_outages(table: Table, exits: list[Exit]) -> Iterator[Violation]:
+    for op, cause in exits:
+        if cause in COUNTED and not (op.value.is_sigkill or op.value.is_graceful):
+            hosts, what = [str(op.process)], f"{op.process} {op.value.describe()}"
+            latest = names.causes(table, hosts, op.time - table.run.boot_ns, op.time)[:1]
+            yield from name_outage(PROMISE.name, "exit", what, hosts, latest, (op.time, op.time))
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -311,26 +334,34 @@ def _remark(summary: PromiseSummary) -> str:
     """The summary of an unknown run begins with these reasons.  No other would mention them."""
     result = summary.result
     sentences = [f"Also, {reason.message}." for reason in result.unknown[:1] if summary.valid != "unknown"]
-    if count := result.stats.get("by_design"):
-        sentences.append(f"Servers exited by design {plural(count, 'time')}.")
-    if count := result.stats.get("explained"):
-        sentences.append(f"Servers exited {plural(count, 'time')} before they had rejoined after a fault.")
+    for cause, how in (
+        ("by_design", "by design"),
+        ("explained", "because of a fault"),
+        ("rejoining", "while rejoining"),
+    ):
+        if count := result.stats.get(cause):
+            sentences.append(f"Servers exited {how} {plural(count, 'time')}.")
+    if count := result.stats.get("children"):
+        sentences.append(f"Also, {result.stats['first_child']}{f' (and {count - 1} more)' if count > 1 else ''}.")
     return " ".join(sentences)
 
 
 CRASH = ViolationType(code="crash", severity="high", title="a server crashed", damage=_damage)
+CANNOT_START = ViolationType(
+    code="cannot-start",
+    severity="high",
+    title="a server could not start again",
+    damage=lambda of: f"{of.servers} could not start again",
+)
 
 PROMISE = Promise(
     name="no-crash",
     statement="No server exits unless it was killed or stopped, or a fault hit its own disk, data or name.",
     category="safety",
-    check=FromRecord(ExitRecord, _judge),
-    violation_types=(CRASH,),
+    check=check,
+    violation_types=(CRASH, CANNOT_START),
     presumed=True,
-    stat_labels={
-        "by_design": "exits by design",
-        "explained": "exits before rejoining",
-        "non_members": "exits of servers that were no members",
-    },
+    per_group=False,
+    stat_labels={**COUNTED, "children": "other deaths of children", "first_child": "the first of those"},
     remark=_remark,
 )

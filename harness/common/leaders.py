@@ -40,7 +40,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.intervals import LeaderRef, may_follow
+from onethrone.checker.facts.servers import LeaderRef, may_follow
 from onethrone.harness.common.transitions import Transition
 
 

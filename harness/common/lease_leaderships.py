@@ -18,8 +18,6 @@ The rules:
     ...     leaderships.add(Op(index, time_s * 10**9, host, "info", "act", Act(folded=folded)))
     >>> [(one.host, one.since // 10**9, one.until // 10**9, one.acts) for one in leaderships.all]
     [('n2', 1, 5, 21), ('n3', 9, 9, 1)]
-    >>> [(since // 10**9, until // 10**9) for since, until in leaderships.gaps(9 * 10**9)]
-    [(5, 9)]
 
 All times are nanoseconds of the run.
 """
@@ -31,6 +29,8 @@ from collections import defaultdict
 
 import msgspec
 
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.leases import leaderships as checker
 from onethrone.checker.schema import Act, LeaseTerms
@@ -127,15 +127,12 @@ class LeaseLeaderships:
         """The longest time between two acts of a candidate that is no silence."""
         return max(SILENCE_NS, 2 * self._pace_ns.get(host, 0))
 
-    def gaps(self, until: int) -> list[tuple[int, int]]:
-        """The times in which nobody acted, from the first act to `until`."""
-        gaps, last = [], None
-        for span, _ in self.spans():
-            if last is not None and last < span.since <= until:
-                gaps.append((last, span.since))
-            last = max(last or 0, span.until) if span.since <= until else last
+    def gaps(self, table: Table, until: int) -> list[tuple[int, int]]:
+        """The times in which nobody acted by the table, from the first act to `until`, other than within a span."""
+        acting = table.when("acts").recorded | Intervals((span.since, span.until) for span, _ in self.spans())
         silence_ns = max(map(self.silence_ns, self._acted_at), default=0)
-        return gaps if last is None or until - last <= silence_ns else [*gaps, (last, until)]
+        gaps = acting.gaps(acting.first_from(-FOREVER), until)
+        return [(since, end) for since, end in gaps if end in acting or end - since > silence_ns]
 
     def add(self, op: Op, is_last: bool = False) -> None:
         """Applies a candidate's op, whose value has the checker's type.  `is_last` says that a silence followed."""

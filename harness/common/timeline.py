@@ -32,6 +32,7 @@ All times are nanoseconds of the run.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
@@ -40,6 +41,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.facts.faults import Fault
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.membership import Membership
@@ -133,6 +135,8 @@ class InjectedFault(msgspec.Struct):
     """What each host read back."""
     packets: int | None = None
     """The number of packets that it hit; None if no host counted."""
+    met_nothing: bool = False
+    """Whether it has ended without meeting a packet, a sync or a lookup.  No total counts it then."""
 
     @property
     def happened(self) -> bool:
@@ -254,6 +258,7 @@ class Timeline:
         self.end: End | None = None
         self._stated_version = ""
         self._logged_versions: set[str] = set()
+        self._starts: dict[str, Op] = {}
         self._window_ns = window_ns
 
     @classmethod
@@ -494,6 +499,7 @@ class Timeline:
                 self.lease_leaderships.resume(host, op.time)
         else:
             fault.changes += op.type == "ok"
+        self._note_whether_met(fault, msgspec.structs.replace(op, value=value))
         fault.error = op.error or fault.error
         if op.type != "invoke":
             fault.in_doubt = op.type == "info" and value.step != "arm"
@@ -502,6 +508,14 @@ class Timeline:
                 if host in self.leaders.latest:
                     events += self._enter(Transition(host, op.time, fault.op, "down", f"{op.f} ({fault.id})"))
         return events
+
+    def _note_whether_met(self, fault: InjectedFault, op: Op) -> None:
+        """Asks the checker, so that every total agrees with the verdict."""
+        if (op.value.step, op.type) == ("start", "ok"):
+            self._starts[fault.id] = op
+        elif (op.value.step, op.type) == ("stop", "ok") and (start := self._starts.pop(fault.id, None)) and self.run:
+            with contextlib.suppress(TypeError, LookupError):  # nobody has validated these effects
+                fault.met_nothing = Fault([start, op], self.run, []).met_nothing
 
 
 def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> list[CandidateState]:

@@ -32,6 +32,7 @@ from typing import Any, Literal
 
 from onethrone.checker import catalog, custom
 from onethrone.checker.results import Result
+from onethrone.checker.schema import CLIENT_TIMEOUT_S
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import toml_document, trust
@@ -98,7 +99,7 @@ def workload_of(
         seed=plan.seed,
         workers=table.workers,
         rate_per_s=table.rate_per_s or GENTLE_RATE_PER_S,
-        deadline_s=table.deadline_s or 2.0,
+        deadline_s=table.deadline_s or CLIENT_TIMEOUT_S,
         is_member=is_member,
     )
 

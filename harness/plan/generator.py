@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import schema, synonyms
-from onethrone.checker.convergence_watch import longest_clock_ns
-from onethrone.checker.wrong_names import allowance_ns
+from onethrone.checker.facts.names import allowance_ns
+from onethrone.checker.watch import longest_clock_ns
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis import storm

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from onethrone.checker.fault_sizes import TRIPS
+from onethrone.checker.facts.sizes import TRIPS
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.systems.interface import Profile

@@ -114,6 +114,8 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A worker gives up on an operation without an answer after this long.  None: after 2 s; in a fast run, 1 s."""
     client: str | None = None
     """A class of your own (`harness.plan.custom`), or "none" for no clients.  None: the system's clients."""
+    writes: tuple[str, ...] | None = None
+    """The operations of your class that write.  None: those with customary names, such as put."""
 
     @property
     def custom_client(self) -> str:

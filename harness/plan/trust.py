@@ -62,6 +62,7 @@ _DATA = {
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
     "twin_of": ANY_TEXT,
+    "workload.writes": ANY_TEXT,
     "images": ANY_TEXT,  # only a digest is taken from it, for an image that the system names
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),

@@ -12,12 +12,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.custom import CustomPromises
-from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.facts.loading import load
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
-from onethrone.checker.inconclusive import find_horizon
 from onethrone.checker.plural import plural
-from onethrone.checker.verdict import Verdict, build_verdict, check
+from onethrone.checker.verdict import Verdict, check, judge
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
@@ -249,15 +250,8 @@ def _judge_again(replay: Replay, history: History, promises: CustomPromises | No
     except HistoryError as error:
         raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
-    routing = Dispatcher(find_horizon(history))
-    for ops in history.chunks():
-        for op in ops:
-            if op.index in repeated:
-                op.value = repeated[op.index]
-        routing.feed(ops)
-    if routing.run is None:
-        return
-    replay.verdict = build_verdict(routing, history, history, promises)
+    ops = (msgspec.structs.replace(op, value=repeated.get(op.index, op.value)) for op in history)
+    replay.verdict = judge(load(ops), history.path, history, promises)
     replay.verdict_same = replay.verdict.to_dict()["results"] == read_history.to_dict()["results"]
 
 

@@ -11,13 +11,16 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker import account
+from onethrone.checker.facts.loading import load_readable
+from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.results import Violation
-from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
@@ -47,7 +50,7 @@ from onethrone.harness.report.next_steps import known_finding, next_steps
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.report.story import tell
-from onethrone.harness.report.timeline.connectivity import connectivity
+from onethrone.harness.report.timeline.connectivity import connectivity, table_of
 from onethrone.harness.report.timeline.drawing import group_data, observed, run_data
 from onethrone.harness.report.timeline.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.timeline.lanes import Lanes
@@ -163,8 +166,8 @@ def _of_incident(view: Row, incident: IncidentView, run: _Run, verdict: Verdict)
 def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], incident: IncidentView | None) -> Row:
     violations = verdict.worst_first
     timeline, facts = run.timeline, _facts(run)
-    links, account = connectivity(() if incident else read(history), timeline)
-    outages = account.outages
+    table = load_readable(islice(read(history), 1)) if incident else table_of(read(history), timeline)
+    links, outages = connectivity(table, timeline), account.outages(table)
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
     rows = _violation_rows(run, violations, messages)
@@ -174,8 +177,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         for name, ops in histories_of(history, groups[1:])
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    lease = lease_view(run.record, violations, verdict.limits)
-    who_led = incident or lease or election_view(timeline, account, run.logs, violations)
+    lease = lease_view(run.record, table, violations, verdict.limits)
+    who_led = incident or lease or election_view(timeline, table, run.logs, violations)
     opening = rows[0].story if rows else who_led.story
     view: dict[str, Any] = {
         "run": facts,
@@ -205,7 +208,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
         "longest_without_leader": verdict.without_leader,
         "longest_without_write": verdict.without_write,
         "boot_ns": None if verdict.longest.boot_s is None else round(verdict.longest.boot_s * 1e9),
-        "leaders": _leader_metrics(timeline, account, verdict),
+        "leaders": _leader_metrics(timeline, table, verdict),
         "changes": who_led.changes,
         "elections": who_led if isinstance(who_led, ElectionView) else None,
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
@@ -320,21 +323,24 @@ def _summary(op: Op, words: Vocabulary) -> str:
 
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
-    verified = [row["kind"] for row in rows if row["outcome"] == "verified"]
+    verified = [one.kind for one in timeline.faults.values() if one.outcome == "verified" and not one.met_nothing]
     return {
         "rows": most_important(rows, lambda row: row["outcome"] != "verified", ROWS_MAX),
         "all": len(rows),
         "descriptions": kind_descriptions(timeline),
         "kinds": len(set(verified)),
         "verified": len(verified),
+        "idle": sum(fault.met_nothing for fault in timeline.faults.values()),
         "failed": sum(row["outcome"] == "failed" for row in rows),
     }
 
 
-def _leader_metrics(timeline: Timeline, account: TimeAccount, verdict: Verdict) -> Row:
+def _leader_metrics(timeline: Timeline, table: Table, verdict: Verdict) -> Row:
     """Those of the timeline's group, and whether another group had the longest time without a leader."""
-    figures, first_leader_at = account.outage_stats(), account.cluster.first_leader_at
-    outages = [] if first_leader_at is None else [outage for outage in account.outages if outage[0] >= first_leader_at]
+    figures, first_leader_at = account.stats(table), account.first_leader_at(table)
+    outages = (
+        [] if first_leader_at is None else [outage for outage in account.outages(table) if outage[0] >= first_leader_at]
+    )
     return {
         "leaderships": len(timeline.leaderships_of(timeline.group)),
         "leaderless_ns": sum(until - since for since, until in outages),
@@ -378,6 +384,6 @@ def _other_group(
     for op in ordered(ops):
         timeline.feed(op)
     timeline.now = run.timeline.now
-    links, account = connectivity(ops, timeline)
-    data = group_data(timeline, list(run.hosts), lanes, links, account.outages)
-    return data, election_view(timeline, account, run.logs, violations, rows_max)
+    table = table_of(ops, timeline)
+    data = group_data(timeline, list(run.hosts), lanes, connectivity(table, timeline), account.outages(table))
+    return data, election_view(timeline, table, run.logs, violations, rows_max)

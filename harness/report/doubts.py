@@ -18,24 +18,20 @@ EXPLANATIONS = {
     "no-leader-ever": ("No server ever became {leader}.", "Read the servers' logs. If one did lead, fix the patterns."),
     "faults-unknown": ("The faults are not known.", "Repeat the incident with `onethrone run --schedule`."),
     "epochs-recounted": ("The logs may be from two clusters.", "Import each cluster by itself, or use --since."),
-    "no-fault": ("No fault was injected.", "Run it with faults, and for long enough to inject one."),
+    "no-fault": ("No fault took effect.", "Run it with faults, and for long enough to inject one."),
     "starved": ("The hosts were short of CPU time.", _QUIETER),
-    "stall-unclear": (
-        "A candidate went on acting for longer than its slow disk or throttled CPU explains.",
-        "Run the schedule again without that fault.",
-    ),
     "clock-error": ("The hosts' clocks could not be read precisely enough.", _QUIETER),
     "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
     "old-history": ("This history is too old to judge an outage beside a gray fault.", "Run its schedule again."),
-    "undisturbed": ("No fault could disturb the election.", "Add a fault that hits the leader, or run clients."),
     "cut-off": ("The history ends before the run did.", "Wait for the run to end. If it was killed, run it again."),
     "ended-early": ("The run ended early.", "Remove what stopped it, and run it again."),
     "harness-failed": ("The harness failed before the run was over.", "Fix what this says, and run it again."),
     "events-missing": ("Some reports of the servers are missing.", _CONNECTION),
-    "late-ops": ("Some reports of the servers arrived too late.", _CONNECTION),
-    "lines-missing": ("Lines of the history are missing.", "Use a complete copy of the history, or run it again."),
     "disturbed": ("Our skewed clock made a server wait for the wrong time.", "Leave out the kind clock."),
     "hindered": ("A server could not be reached or understood.", "Check the network, and the system's patterns."),
+    "service-faulted": ("A fault hit a service that servers use.", "Run the schedule again without that fault."),
+    "unwitnessed": ("A server forgot something that it may only have logged.", "Run it again, with more kills."),
+    "no-change": ("No change of members took effect.", "Look at the errors under Faults."),
     "service-exited": ("A service exited by itself.", "Read its log under services/ in the run's folder."),
     "nothing-judged": ("No promise was judged.", "Declare which promises the system makes."),
     "no-failover": ("No failover of {subject} was tested.", "Check under Faults why none took the leader away."),
@@ -69,10 +65,9 @@ EXPLANATIONS = {
         "No write succeeded for a long time, but clients rarely tried.",
         "Run it with a higher rate of writes.",
     ),
-    "leaderless": ("No write succeeded while there was no {leader}.", "Look at the promise that was broken."),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
+    "catching-up": ("A member may still have been catching up.", "Give it more time with [time] collect_s."),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
-    "disk-lied": ("A fault lost synced data, so the system is not to blame.", "Run it without that fault."),
     "data-fault": (
         "A fault changed a server's data, and that can explain the damage.",
         "No protocol survives this. To judge the system, let that server catch up before the next fault.",
@@ -84,7 +79,6 @@ EXPLANATIONS = {
     "promise-failed": ("A promise of yours raised an exception.", "Correct it, and use `onethrone check`."),
     "promise-not-loaded": ("A promise of yours was not checked.", "Give it to `onethrone check` with --promise."),
     "workload-failed": ("No operation of your workload succeeded.", _WORKLOAD),
-    "too-many": ("There were too many long waits to judge.", "Run it for a shorter time."),
 }
 """For each code: the reason in a few words, and the advice."""
 
@@ -110,10 +104,12 @@ LEASE_EXPLANATIONS = {
         "A candidate took over with a lower token. It may have won that token long before.",
         "Print WANT each time that a candidate begins to compete, and check where the tokens come from.",
     ),
-    "interrupted": (
-        "Nobody acted for a long time, but the faults came too often to accuse anybody.",
-        'Leave more time between the faults, or give each one "after": "converged".',
+    "in-doubt": (
+        "It is unclear whether a fault explains what the candidates did.",
+        'Run the schedule again with one fault at a time, each with "after": "converged".',
     ),
+    "late-act": ("A candidate's last line came after a rival had begun.", "Print ACT more often, and flush each line."),
+    "turns-unclear": ("The candidates may be taking turns.", "Print LEAD when a leadership begins."),
     "too-few-acts": ("The candidates acted too rarely to show an overlap.", "Print ACT about five times a second."),
     "store-lost-data": (
         "The store lost data, so the candidates are not to blame for their tokens.",
@@ -122,7 +118,6 @@ LEASE_EXPLANATIONS = {
     "store-unavailable": ("The store was unavailable for a long time without a fault.", "Read the store's log."),
     "no-recovery": ("The run did not show that a candidate acts after the last fault.", _LONGER),
     "crashed": ("The store crashed without a fault.", "Read the end of its log, and run it again."),
-    "too-many": ("There were too many acts and faults to judge.", "Run it for a shorter time."),
 }
 """What replaces or adds to `EXPLANATIONS` in a run with a lease."""
 

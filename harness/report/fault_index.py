@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from onethrone.checker.fault_effects import SLOWING
+from onethrone.checker.facts.fact import SLOWING
 from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.nemesis.faults import KINDS
 

@@ -51,7 +51,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         if op.type == "ok" and value.get("step") != "arm":
             return f"{_describe_step(op.f, value)} ({value.get('fault')})"
         return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_STEP_OUTCOMES[op.type]}"
-    if op.f in ("phase", "reconfigure", "service-exited"):
+    if op.f in ("phase", "reconfigure", "service-exited", "service-started", "connected"):
         return _describe_controller(op, value)
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
@@ -60,6 +60,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
     predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
     predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
     predicates["address"] = f"now has the address {value.get('address')}"
+    predicates["child-exited"] = f"loses its child {value.get('program')}"
     predicates["members"] = f"lists the voters {compact(value.get('voters'))}"
     return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
@@ -70,7 +71,9 @@ def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
     if op.f == "phase":
         phase = str(value.get("phase"))
         return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
-    return f"the service {value.get('service')} exits"
+    if op.f == "connected":
+        return f"{value.get('host')} connects to the service on {value.get('to')}"
+    return f"the service {value.get('service')} {'exits' if op.f == 'service-exited' else 'starts again'}"
 
 
 def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:

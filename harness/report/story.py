@@ -54,6 +54,7 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "no-quorum": elections.without_quorum,
     "no-evidence": elections.without_quorum,
     "crash": crashes.crash,
+    "cannot-start": crashes.crash,
     "no-leader": waits.no_leader,
     "gray-outage": waits.gray_outage,
     "not-serving": waits.not_serving,

@@ -24,8 +24,8 @@ from __future__ import annotations
 import statistics
 from collections import deque
 from collections.abc import Iterable
-from typing import NamedTuple
 
+from onethrone.checker.leases.watch import OngoingLeadership
 from onethrone.nemesis.formatting import join_names
 
 SILENCE_MIN_NS = 1_000_000_000
@@ -36,19 +36,8 @@ LAG_NS = 300_000_000
 """Nanoseconds by which the lines of one host may overtake those of another."""
 
 
-class OngoingLeadership(NamedTuple):
-    """The run times, in ns, at which the first and the latest act of a leadership arrived."""
-
-    host: str
-    since_ns: int
-    last_ns: int
-    pace_ns: int
-    """The usual time between two acts of this candidate."""
-
-    @property
-    def silence_ns(self) -> int:
-        """The time without an act that ends it."""
-        return max(SILENCE_MIN_NS, SILENCE_PACES * self.pace_ns)
+def _goes_on(leadership: OngoingLeadership, now_ns: int) -> bool:
+    return now_ns - leadership.last_ns <= max(SILENCE_MIN_NS, SILENCE_PACES * leadership.pace_ns)
 
 
 class ActingCandidates:
@@ -91,7 +80,7 @@ class ActingCandidates:
 
     def saw_turn(self, host: str, now_ns: int) -> None:
         """Rule 4, for a candidate that has acted just before."""
-        if (before := self._leaderships.get(host)) and now_ns - before.last_ns <= before.silence_ns:
+        if (before := self._leaderships.get(host)) and _goes_on(before, now_ns):
             self._leaderships[host] = before._replace(since_ns=now_ns)
             self.acted[host] = now_ns
 
@@ -100,7 +89,7 @@ class ActingCandidates:
 
     def leaderships(self, now_ns: int) -> list[OngoingLeadership]:
         """The leaderships that go on, first the one that began last."""
-        alive = [one for one in self._leaderships.values() if now_ns - one.last_ns <= one.silence_ns]
+        alive = [one for one in self._leaderships.values() if _goes_on(one, now_ns)]
         return sorted(alive, key=lambda leadership: -leadership.since_ns)
 
     def waiting(self, hosts: Iterable[str], now_ns: int) -> list[str]:

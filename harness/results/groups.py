@@ -32,7 +32,7 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
             msgspec.convert(value, RunOp)
             ensemble = {
                 host: server
-                if server.get("role") == "spare"
+                if server.get("role") in ("spare", "service")
                 else {**server, "role": "participant" if host in members else "observer"}
                 for host, server in value["ensemble"].items()
             }

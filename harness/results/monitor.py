@@ -21,13 +21,14 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType
+from onethrone.checker.leases.watch import OngoingLeadership
 from onethrone.checker.schema import LeaseTerms, Members, Reconfigure
 from onethrone.harness import HarnessError
 from onethrone.harness.common import signals
 from onethrone.harness.common.leaders import Leaders, LeadershipEnd, LeadershipStart
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.transitions import Transition, transition_of
-from onethrone.harness.results.acting import ActingCandidates, OngoingLeadership
+from onethrone.harness.results.acting import ActingCandidates
 from onethrone.harness.results.log_index import Batch
 from onethrone.harness.results.members import CurrentMembers
 from onethrone.harness.results.processes import ProcessStates
@@ -86,7 +87,9 @@ class ClusterMonitor:
             is_late = f == "state" and self.processes.has_exited(host)
             if not is_late and (transition := transition_of(Op(index or 0, controller_ns, host, "info", f, value))):
                 self._update_leaders(transition)
-            if f in ("started", "stopped"):
+            if f == "state" and not is_late:
+                self.processes.on_state(host, value)
+            elif f in ("started", "stopped"):
                 self.processes.on_report(host, f, value)
             if host in self.candidates:
                 self._update_candidate(host, f)
@@ -163,10 +166,10 @@ class ClusterMonitor:
             self.labels[name] = label
             self._recorder.note("controller", "info", "label", {"group": name, "label": label})
 
-    def note_service_exit(self, service: str) -> None:
-        """Record that a service has exited by itself after the set-up."""
+    def note_service(self, f: str, **value: str) -> None:
+        """Record an op about a service: `service-exited`, `service-started` or `connected`."""
         with contextlib.suppress(HarnessError):  # the recorder keeps its failure
-            self._recorder.note("controller", "info", "service-exited", {"service": service})
+            self._recorder.note("controller", "info", f, value)
 
     def log(self, message: str) -> None:
         """Show a message to the user."""

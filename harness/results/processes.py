@@ -7,6 +7,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Any
 
+from onethrone.checker.schema import State
+from onethrone.harness.common.transitions import typed
+
 
 class ProcessStates:
     """A part of `ClusterMonitor`, which updates it while it holds the `lock`."""
@@ -19,6 +22,8 @@ class ProcessStates:
         self.stops: Counter[str] = Counter()
         """How often the process on each host has ended."""
         self._exits: dict[str, dict[str, Any]] = {}
+        self.rejoining: set[str] = set()
+        """The servers that have neither led nor followed since we stopped them."""
         self.paused: dict[str, Collection[str]] = {}
         """By fault, the servers that it may be pausing."""
 
@@ -32,6 +37,13 @@ class ProcessStates:
             self.running.discard(host)
             self._exits[host] = value if isinstance(value, dict) else {}
             self.stops[host] += 1
+            if self._exits[host].get("asked") or self._exits[host].get("how") == "power":
+                self.rejoining.add(host)
+
+    def on_state(self, host: str, value: Any) -> None:
+        """Follow an op `state` of a server that runs."""
+        if host in self.rejoining and typed(value | {"evidence": None}, State).has_joined:
+            self.rejoining.discard(host)
 
     def has_exited(self, server: str) -> bool:
         """Whether it has run, and does not run now."""

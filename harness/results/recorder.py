@@ -126,7 +126,7 @@ class Recorder(Writer):
         """Record an op of the user's (`harness.workloads.custom.CustomOperations`), unless the run has ended."""
         with self._append_lock:
             if not self._ended:
-                self.append(process, kind, custom.PREFIX + f, value, time=self.now(), server=server, error=error)
+                self.append(process, kind, f, value, time=self.now(), server=server, error=error)
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int

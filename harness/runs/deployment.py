@@ -370,11 +370,22 @@ class Deployment:
         if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
             release = self.installation.release_on[host] = self.installation.releases[event["version"]]
             self.intake.parsers[host] = release.system.server(host).parser()
+        elif event["event"] == "peer":
+            for peer in (name for name, own in self._cluster.current_addresses.items() if event["address"] in own):
+                self.order.on_connection(*((peer, host) if event["inbound"] else (host, peer)))
         else:
             if lines := event.get("last_lines"):
                 event = event | {"last_lines": list(map(masking.masked, lines))}
             self.intake.on_event(host, event)
             self.order.on_event(host, event)
+            if event["event"] == "stopped" and not event.get("asked"):
+                self._retry_if_rejoining(host)
+
+    def _retry_if_rejoining(self, host: str) -> None:
+        """Only we know whether it had rejoined.  This thread delivers the answer, so it cannot wait for one."""
+        if host in self._monitor.processes.rejoining and not self._monitor.members.may_be_removed(host):
+            injector = self._injectors[host]
+            injector.send(injector.prepare(Request(do="retry")))
 
 
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'

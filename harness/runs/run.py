@@ -47,10 +47,12 @@ import msgspec
 
 from onethrone.checker.failovers import why_no_bound
 from onethrone.checker.plural import plural
+from onethrone.checker.promises import catch_up
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.watch import PAST_BOUND
 from onethrone.harness import (
     ConnectionRefused,
     HarnessError,
@@ -83,7 +85,7 @@ from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.elections.first_act import NoAct
-from onethrone.harness.runs.elections.interface import ElectionRules, Watch
+from onethrone.harness.runs.elections.interface import ElectionRules, RunWatch
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling import run_schedule
@@ -97,7 +99,7 @@ from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts
-from onethrone.harness.systems.services import WithServices
+from onethrone.harness.systems.services import WithServices, service_entries
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
@@ -400,6 +402,8 @@ class _Run:
         schedule = faults if isinstance(faults, Schedule) else faults.schedule
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
+        sids = {host: node.sid for host, node in ensemble.nodes.items()}
+        value["ensemble"] |= service_entries(system, sids, cluster.services)
         value |= self.describe_programs(cluster, upgrades)
         value |= {"impossible_faults": self.impossible_faults} if self.impossible_faults else {}
         if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
@@ -515,7 +519,7 @@ class Phases:
         """The hosts that elect a leader among themselves: the members, and no candidates for a lease."""
         return self.monitor.members.electors
 
-    def run(self, faults: Schedule | LiveFaults, watch: Watch | None, live: Live | None, releases: Releases) -> None:
+    def run(self, faults: Schedule | LiveFaults, watch: RunWatch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.create_workload()
         reason = "it was interrupted"
@@ -551,7 +555,7 @@ class Phases:
         finally:
             self.finish(workload, reason)
 
-    def run_schedule(self, schedule: Schedule, watch: Watch | None) -> NemesisDriver:
+    def run_schedule(self, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
         driver = NemesisDriver(
             schedule,
             self.changes.send_all,
@@ -588,7 +592,7 @@ class Phases:
     def run_live(
         self,
         live_faults: LiveFaults,
-        watch: Watch,
+        watch: RunWatch,
         live: Live,
         workload: Workload | None,
         releases: Releases,
@@ -833,9 +837,9 @@ class Phases:
         reason: str,
     ) -> None:
         """Final reads, a graceful end of the servers, and the count of what they reported; then everything fetched."""
-        deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.final_reads(workload, reason)
+        deadline = time.monotonic() + self.plan.time.collect_s
         self.changes.stop()
         self.begin_shutdown()  # not earlier: in that phase, reads count as final even if the cluster has not recovered
         if line := self.rules.describe_end(self.monitor):
@@ -881,7 +885,9 @@ class Phases:
             ruined = [host for host in self.deployment.intake.changed_data if self.monitor.processes.all_exited([host])]
             clients = self.system.profile().clients
             leader_reads = clients is not None and clients.leader_reads
-            unread = workload.read_all(self.plan.time.collect_s / 2, leader_reads=leader_reads, without=ruined)
+            collect_s, proof_s = self.plan.time.collect_s, PAST_BOUND * catch_up.bound_ns(self.run_op) / 1e9
+            reading_s = min(collect_s, max(collect_s / 2, proof_s))
+            unread = workload.read_all(reading_s, leader_reads=leader_reads, without=ruined)
             for host, problem in unread.items():
                 self.progress.log(f"no final read of {host}: {problem}")
         counts = ", ".join(f"{count} {WRITE_OUTCOMES[outcome]}" for outcome, count in workload.counts["create"].items())
@@ -892,7 +898,7 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
     """By host, why its server cannot be blamed for a missing leader: its host's network kept it from electing one.
 
     The servers are stopped.  A lack of CPU time is not listed here: the history already says that a host was
-    starved (`checker.excuses`).
+    starved (`checker.waits`).
     """
     ports = () if isinstance(system, AttachedSystem) else system.profile().ports  # attached servers still hold theirs
     remotes = {host: cluster.remotes[host] for host in cluster.servers}

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from onethrone.checker.convergence_watch import PAST_BOUND, longest_wait_ns
-from onethrone.checker.wrong_names import allowance_ns
+from onethrone.checker.facts.names import allowance_ns
+from onethrone.checker.watch import PAST_BOUND, longest_wait_ns
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
 

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import synonyms
-from onethrone.checker.convergence_watch import ConvergenceWatch
+from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness import UsageError
 from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results.monitor import ClusterMonitor

@@ -16,9 +16,10 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.dispatch import Dispatcher
-from onethrone.checker.history import History, Op
-from onethrone.checker.verdict import Verdict, build_verdict
+from onethrone.checker import verdict
+from onethrone.checker.facts.loading import load
+from onethrone.checker.history import Op
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.plan import generator
 from onethrone.harness.results import run_op
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -160,15 +161,8 @@ def address_of(sid: int) -> str:
 
 
 def judge(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
-    """The verdict on a history in memory: that of `checker.verdict.check` on its file.
-
-    Checking puts typed values in place of the ops' own, so it is fed copies.
-    """
-    ops = list(ops)
-    routing = Dispatcher()
-    copied = Op.__copy__  # type: ignore[attr-defined]  # what `copy.copy` calls once it has found it
-    routing.feed([op if op.process.__class__ is int else copied(op) for op in ops])
-    return build_verdict(routing, History((folder or Path("simulated")) / "history.jsonl"), ops)
+    """The verdict on a history in memory: that of `checker.verdict.check` on its file."""
+    return verdict.judge(load(ops), (folder or Path("simulated")) / "history.jsonl")
 
 
 class _Simulation:

@@ -22,7 +22,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.promises.interface import Need
+from onethrone.checker.interface import Need
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
     Command,
@@ -41,7 +41,7 @@ WHERE = "[attach]"
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
-NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "internals", "clients"})
+NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals", "clients"})
 """What a promise may need, and a server's default log does not provide."""
 
 PORTS_MAX = 16

@@ -389,6 +389,8 @@ class Profile:
         client_port: The port to which endpoints lead.  Default: the first TCP port of `ports` that peers do not use.
         complete_reports: Whether a server reports every change of its state.  Logs and polls do not, so their silence
             is not evidence.
+        binding_reports: Whether a server has stored or sent each vote and `accepted_epoch` that is reported.  If a line
+            may precede both, a restarted server is held only to what another server witnessed.
         reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
             "the level of the log".
         systems: What runs on each host, if that differs: the title of its system, or its Compose service.
@@ -414,6 +416,7 @@ class Profile:
     clients: ClientSpec | None = None
     client_port: int | None = None
     complete_reports: bool = False
+    binding_reports: bool = True
     reports_from: str = ""
     systems: Mapping[str, str] = field(default_factory=dict)
     fixed_hosts: int = 0

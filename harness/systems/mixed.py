@@ -146,6 +146,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
             detection_s=min(profile.timing.silence_s for profile in profiles),
         ),
         known_limits=tuple(dict.fromkeys(limit for profile in profiles for limit in profile.known_limits)),
+        binding_reports=all(profile.binding_reports for profile in profiles),
         complete_reports=all(profile.complete_reports for profile in profiles),
     )
 

@@ -130,6 +130,30 @@ def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> 
         raise UsageError(f"depends_on has a cycle, so nothing in it can start: {cycle}") from None
 
 
+def service_entries(system: System, sids: Mapping[str, int], hosts: Sequence[str]) -> dict[str, dict[str, Any]]:
+    """The entries in a history's `ensemble` for the services on these hosts.  `sids` are those of the servers."""
+    whole = WithServices(system, hosts)
+    specs = {host: whole.server(host) for host in [*sids, *hosts]} if hosts else {}
+    return {
+        host: {
+            "sid": sid,
+            "role": "service",
+            "name": specs[host].startup.name,
+            "used_by": [user for user, spec in specs.items() if user != host and _depends_on(spec, specs[host])],
+        }
+        for sid, host in enumerate(hosts, max(sids.values()) + 1)
+    }
+
+
+def _depends_on(user: ServerSpec, used: ServerSpec) -> bool:
+    """A name in a command or a variable counts too, since a refused connection or a datagram leaves no trace."""
+    texts = [*user.command.argv, *user.command.env.values()]
+    if container := user.container:
+        texts = [*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()]
+    words = {part for word in _NAME.findall(" ".join(texts)) for part in (word, word.partition(".")[0])}
+    return used.startup.name in user.startup.depends_on or not words.isdisjoint(used.aliases)
+
+
 class WithServices:
     """A system whose `server` also describes what runs on the hosts of its services."""
 

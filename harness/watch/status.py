@@ -107,7 +107,7 @@ class RunStatus:
         self.timeline = Timeline(window_ns=WINDOW_NS)
         self.name = self.system = self.seed = self.bug = ""
         self.verified = 0
-        self.kinds: set[str] = set()
+        self.kinds: Counter[str] = Counter()
         """The number of verified faults, and their kinds."""
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
@@ -316,7 +316,10 @@ class RunStatus:
         fault, error = event.fault, op.error or "no reason given"
         if (event.step, event.type, fault.outcome) == ("start", "ok", "verified"):
             self.verified += 1
-            self.kinds.add(fault.kind)
+            self.kinds[fault.kind] += 1
+        elif (event.step, event.type, fault.outcome) == ("stop", "ok", "verified") and fault.met_nothing:
+            self.verified -= 1
+            self.kinds -= Counter([fault.kind])
         texts = {
             ("start", "ok"): f"of {', '.join(fault.targets)}",
             ("start", "fail"): f"did not happen: {error}",

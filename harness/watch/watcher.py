@@ -6,7 +6,7 @@ The rules:
 2.  A file that has become shorter is another file, and is read from its beginning.
 3.  A line that is not an op is counted and skipped.  `onethrone check` reports it as an error.
 
-The checkers are fed as in `onethrone check`, but they wait only `ORDER_NS` for late reports, instead of two minutes.
+The promises are judged as in `onethrone check`, up to `ORDER_NS` before the last op: later reports may be on their way.
 The result is a list of violations and never "valid", because the final reads and the recovery phases come last.  A late
 report can refute a violation that rests on missing reports (nobody led, nobody stepped down).  Such a violation is
 *suspected* until the run is judged.
@@ -14,68 +14,76 @@ report can refute a violation that rests on missing reports (nobody led, nobody 
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
 from onethrone.checker import catalog
-from onethrone.checker.dispatch import Dispatcher
-from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, ReorderBuffer, decode
-from onethrone.checker.inconclusive import follows_lost_sync
+from onethrone.checker.damage import worst_first
+from onethrone.checker.facts.loading import tabulate
+from onethrone.checker.facts.record import Record
+from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, decode
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import InvalidValue
+from onethrone.checker.verdict import check_promises
 from onethrone.harness.watch.status import RunStatus
 
 ORDER_NS = 2 * 1_000_000_000
+OPS_PER_S = 5000
+"""A history is judged again at most once a second for each this many ops in it."""
 
 
 class LiveChecker:
     """The violations that are found while a run goes on."""
 
     def __init__(self) -> None:
-        self._dispatcher = Dispatcher()
-        self._dispatcher.order = ReorderBuffer(ORDER_NS)
         self.error = ""
-        """Why the checkers have stopped; empty while they run."""
+        """Why the checker has stopped; empty while it runs."""
+        self._record: Record | None = None
+        self._found: list[Violation] = []
+        self._judged_ops = 0
+        self._due = 0.0
+        """When the history may be judged again, by `time.monotonic`."""
 
     def feed(self, ops: list[Op]) -> None:
-        """Checks the next ops, and replaces their values with typed ones."""
-        if self.error:
-            return
-        try:
-            self._dispatcher.feed(ops)
-            self._dispatcher.dispatch_ready()
-        except InvalidValue as problem:
-            self.error = f"op {self._dispatcher.error_index}: {problem}"
-
-    @property
-    def late(self) -> bool:
-        """Whether some report came later than `ORDER_NS`."""
-        return bool(self._dispatcher.order.late)
+        """Takes the next ops."""
+        if ops and not self.error:
+            with self._catching():
+                if self._record is None:
+                    self._record, ops = Record(ops[0]), ops[1:]
+                self._record.extend(ops)
 
     @property
     def violations(self) -> list[Violation]:
         """The violations that no later report can refute, in the order of time."""
-        return self._violations(refutable=False)
+        return [violation for violation in self._judge() if not _is_refutable(violation)]
 
     @property
     def suspected(self) -> list[Violation]:
-        """The violations that rest on missing reports, in the order of time; none if reports come late."""
-        return [] if self.late else self._violations(refutable=True)
+        """The violations that rest on missing reports, in the order of time."""
+        return [violation for violation in self._judge() if _is_refutable(violation)]
 
-    def _violations(self, *, refutable: bool) -> list[Violation]:
-        run, facts = self._dispatcher.run, self._dispatcher.facts
-        violations = [
-            violation
-            for violation in self._dispatcher.violations
-            if run is not None and violation.promise not in run.unjudged
-            if (catalog.promises()[violation.promise].rests_on == "absence") is refutable
-            if not follows_lost_sync(violation, facts)
-        ]
-        return sorted(violations, key=lambda violation: violation.time)
+    def _judge(self) -> list[Violation]:
+        record = self._record
+        if record is not None and len(record) > self._judged_ops and (record.end or time.monotonic() >= self._due):
+            self._judged_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
+            record.known_until = record.last.time - ORDER_NS
+            with self._catching():
+                promises = catalog.promises_of(record.run.election).values()
+                results, _ = check_promises(tabulate(record, record.run), promises)
+                self._found = sorted(worst_first(results.values()), key=lambda violation: violation.time)
+        return self._found
+
+    @contextlib.contextmanager
+    def _catching(self) -> Iterator[None]:
+        try:
+            yield
+        except InvalidValue as problem:
+            self.error = f"op {problem.index}: {problem}"
 
     @property
     def summary(self) -> str:
@@ -89,9 +97,11 @@ class LiveChecker:
             text = "no violation found so far"
         if suspected:
             text += f"; {len(suspected)} suspected: {suspected[0].message}"
-        elif self.late and not self.error:
-            text += "; reports came late, so time bounds are checked only at the end"
         return text
+
+
+def _is_refutable(violation: Violation) -> bool:
+    return violation.since is not None or violation.promise in ("evidence", "no-crash")
 
 
 class HistoryWatcher:

@@ -33,7 +33,7 @@ import msgspec
 
 from onethrone.checker.custom import describe_error
 from onethrone.checker.history import OpType
-from onethrone.checker.history.custom import FIRST_PROCESS
+from onethrone.checker.history.custom import FIRST_PROCESS, PREFIX
 from onethrone.harness import UsageError
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.interface import ClientError, OperationFailed
@@ -182,7 +182,7 @@ class CustomOperations:
         invoked = _checked(f, value)
         with self._lock:
             process = self._idle_processes.pop() if self._idle_processes else next(self._new_processes)
-        self._record(process, "invoke", f, invoked, server, None)
+        self._record(process, "invoke", PREFIX + f, invoked, server, None)
         operation = Operation(f, value)
         try:
             yield operation
@@ -193,8 +193,15 @@ class CustomOperations:
             raise
         self._complete(process, "ok", f, result, server, None)
 
+    def not_connected(self, server: str, error: str) -> None:
+        """Records that a client did not open.  `availability` counts that as a try."""
+        with self._lock:
+            process = next(self._new_processes)
+        self._record(process, "invoke", "connect", None, server, None)
+        self._record(process, "fail", "connect", None, server, error)
+
     def _complete(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
-        self._record(process, kind, f, value, server, error)
+        self._record(process, kind, PREFIX + f, value, server, error)
         with self._lock:
             self.counts[kind] += 1
             self._idle_processes += [] if kind == "info" else [process]
@@ -351,7 +358,7 @@ class _Worker:
 
     def work(self, stop: threading.Event) -> None:
         deadline_s, period_s = self._workload._deadline_s, self._workload._period_s
-        due = time.monotonic()
+        due = record_at = time.monotonic()
         with self._closing_at_the_end():
             while not stop.wait(max(0.0, due - time.monotonic())):
                 if not self._workload._is_member(self.host):
@@ -360,6 +367,10 @@ class _Worker:
                     continue
                 if self._session is None:
                     opened = self._open(max(OPEN_S, deadline_s))
+                    has_tried = len(self._closing) < HUNG_MAX and not stop.is_set()
+                    if not opened and has_tried and time.monotonic() >= record_at:  # at the pace of its operations
+                        self._workload._operations.not_connected(self.host, self.problem)
+                        record_at = time.monotonic() + period_s
                     due = time.monotonic() + (self._offset * period_s if opened else RETRY_S)
                     continue
                 due = max(due + period_s, time.monotonic())

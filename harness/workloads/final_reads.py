@@ -8,7 +8,7 @@ The model.  `durability` takes a committed value that a final read lacks for los
 2.  We write one more value, the *marker*.  A server that lists it has caught up with everything before it.  Its list
     counts once it has lacked the same values for SETTLE_S.
 3.  Without the marker, the list counts after PATIENCE_S, if it has a later value than one that it lacks, or if not even
-    the leader has that value.  A server that is merely behind has no final read, so the verdict is unknown.
+    the leader has that value.  A server that is merely behind has no final read, and `catch-up` judges its tries.
 4.  An empty list counts only if `read` works.  A pipeline may print nothing and succeed although its request failed.
 
 Where only the leader serves reads, the others refuse (`fail`).  They are not asked again after the leader's final read.
@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
-from onethrone.harness.workloads.operations import NO_SESSION, Caller, Operations
+from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, Operations, blames_server
 
 UNWRITTEN = 0
 """A value that nobody writes.  Reading it shows what a client makes of a missing value."""
@@ -96,10 +96,14 @@ class FinalReads:
         return self._leader_reads and host in self._refusing and len(self._problems) == len(self._hosts) - 1
 
     def _attempt(self, host: str, deadline_s: float) -> None:
+        began = time.monotonic()
         try:
             client = self._session(host)
         except NO_SESSION as error:
             self._problems[host] = str(error).partition("\n")[0]
+            if blames_server(error):  # as `info`, since `fail` is a follower's refusal
+                process, waited_ns = self._operations.new_process(), round((time.monotonic() - began) * 1e9)
+                self._operations.not_connected(process, host, waited_ns, self._problems[host], "read-all", "info")
             return
         with contextlib.closing(client):
             caller = Caller(self._operations.new_process(), host, client)
@@ -140,7 +144,7 @@ class FinalReads:
         leader_answered = self._leader not in self._problems or self._leader in self._gaps
         is_gone = first not in self._listed and leader_answered
         if age_s < self._patience_s or not (is_gone or max(values, default=0) > first):
-            raise OutcomeUnknown(f"{lacks}; the server may not have caught up")
+            raise IncompleteList(f"{lacks}; the server may not have caught up", values & self._operations.committed)
 
     def _can_read(self, caller: Caller, value: int) -> bool | None:
         """Whether `read` has found the value; None if it fails."""

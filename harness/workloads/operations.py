@@ -13,14 +13,33 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import OpType, Writer
-from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.workloads.interface import ClientError, OperationFailed, RegisterClient
+from onethrone.harness import ConnectionRefused, HarnessError, UsageError
+from onethrone.harness.workloads.interface import (
+    ClientError,
+    ClientNotStarted,
+    OperationFailed,
+    OutcomeUnknown,
+    RegisterClient,
+)
 
 NO_SESSION = (OSError, EOFError, HarnessError, UsageError, ClientError)
 """Errors of opening a session.  UsageError means that a new SSH connection was needed and the ssh_config is gone."""
 
 UNDECIDED_MAX = 8
 """Number of the latest writes without a definite outcome that readers look for."""
+
+
+def blames_server(error: Exception) -> bool:
+    """Whether one of NO_SESSION may be the server's fault, rather than that of SSH or of the client's program."""
+    return isinstance(error, ConnectionRefused) or not isinstance(error, HarnessError | UsageError | ClientNotStarted)
+
+
+class IncompleteList(OutcomeUnknown):
+    """A list that does not count as a final read yet.  Its `values` show whether the server is catching up."""
+
+    def __init__(self, message: str, values: Iterable[int]) -> None:
+        super().__init__(message)
+        self.values = values
 
 
 class Caller(NamedTuple):
@@ -85,11 +104,13 @@ class Operations:
             self._decide(value, caller.host, is_committed=outcome == "ok")
         return outcome, value
 
-    def not_connected(self, process: int, host: str, waited_ns: int, error: str) -> None:
-        """Record that a writer got no session from the server on a host, after waiting this long."""
+    def not_connected(
+        self, process: int, host: str, waited_ns: int, error: str, f: str = "connect", outcome: OpType = "fail"
+    ) -> None:
+        """Record that a client got no session from the server on a host, after waiting this long."""
         now = self._now()
-        self._history.append(process, "invoke", "connect", None, time=max(0, now - waited_ns), server=host)
-        self._history.append(process, "fail", "connect", None, time=now, server=host, error=error)
+        self._history.append(process, "invoke", f, None, time=max(0, now - waited_ns), server=host)
+        self._history.append(process, outcome, f, None, time=now, server=host, error=error)
 
     def read(self, caller: Caller, value: int, call: Callable[[int], int | None]) -> OpType:
         """Look up a value with `call`, which raises `ClientError`."""
@@ -113,6 +134,7 @@ class Operations:
         except ClientError as failure:
             outcome = "fail" if isinstance(failure, OperationFailed) else "info"
             error = str(failure)
+            value = ranges(failure.values) if isinstance(failure, IncompleteList) else value
         self._append(caller, outcome, f, value, error)
         with self._lock:
             self.counts[f][outcome] += 1

@@ -45,11 +45,11 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from onethrone.checker.history import OpType, Writer
-from onethrone.harness import ConnectionRefused, HarnessError, UsageError, describe_unexpected
+from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.workloads.connections import describe_error, disconnect
 from onethrone.harness.workloads.final_reads import FinalReads
 from onethrone.harness.workloads.interface import ClientNotStarted, Clients, OutcomeUnknown, RegisterClient, SocketLike
-from onethrone.harness.workloads.operations import NO_SESSION, Caller, Commit, Operations
+from onethrone.harness.workloads.operations import NO_SESSION, Caller, Commit, Operations, blames_server
 
 LOG = logging.getLogger("onethrone.workload")
 
@@ -329,8 +329,7 @@ class _Writer(_ClientThread):
         return False
 
     def _on_no_session(self, error: Exception, waited_ns: int) -> None:
-        is_ours = isinstance(error, HarnessError | UsageError | ClientNotStarted)  # SSH failed, or the client did
-        if (isinstance(error, ConnectionRefused) or not is_ours) and not self._stop.is_set():
+        if blames_server(error) and not self._stop.is_set():
             self._operations.not_connected(self._process, self._host, waited_ns, describe_error(error))
 
     def _write(self) -> bool:

@@ -37,6 +37,7 @@ from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net
 from onethrone.nemesis.injector.operations import Operations
 from onethrone.nemesis.injector.server.processes import Operation
+from onethrone.nemesis.injector.server.sockets import Peers
 from onethrone.nemesis.injector.starvation import StarvationMonitor
 from onethrone.nemesis.injector.watchdog import Watchdog
 
@@ -54,6 +55,7 @@ DISK_PERIOD_S = 0.5
 """Seconds between two scans for new folders with watched files."""
 STARVATION_PERIOD_S = 0.1
 """Seconds between two checks of whether the host is starved."""
+PEERS_PERIOD_S = 1.0
 RESTART_PERIOD_S = 0.1
 """Seconds between two checks for servers that are due to be restarted, or for a health check."""
 HEAL_AGAIN_S = 1.0
@@ -92,6 +94,7 @@ class Daemon:
         self.answers: collections.OrderedDict[int, bytes | None] = collections.OrderedDict()
         self.evicted_id = 0
         self.events: collections.deque[dict[str, Any]] = collections.deque(maxlen=REPLAY_MAX)
+        self._peers = Peers()
         self.event_seq = 0
         self.last_request_at = (
             time.monotonic() + DEADLINES.scaled(heal_after_s) - heal_after_s
@@ -125,6 +128,7 @@ class Daemon:
         self.later(TAIL_PERIOD_S, self._read_tails)
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self.later(DISK_PERIOD_S, self._watch_disks)
+        self.later(PEERS_PERIOD_S, self._watch_peers)
         self.later(RESTART_PERIOD_S, self._restart_servers)
         try:
             while self.running:
@@ -195,8 +199,15 @@ class Daemon:
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             server.check_health()
+            server.check_children()
             if server.should_run and server.restart_at is not None and server.restart_at <= time.monotonic():
                 self._drive(self.operations.restart(server), lambda verified: None)
+
+    def _watch_peers(self) -> None:
+        self.later(PEERS_PERIOD_S, self._watch_peers)
+        if any(server.definition.get("reports_peers") for server in self.host.servers.values()):
+            for address, is_inbound in self._peers.new():
+                self.notify("peer", address=address, inbound=is_inbound)
 
     def _report_starvation(self) -> None:
         for event, fields in self.starvation.pop_events():

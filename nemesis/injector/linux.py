@@ -86,6 +86,12 @@ def alive(proc: Identity) -> bool:
     return identity(proc.pid) == proc
 
 
+def zombie_status(proc: Identity) -> int | None:
+    """The wait status of a dead process that its parent has not reaped.  It reads as 0 if we may not see it."""
+    fields = _stat("/proc/%d/stat" % proc.pid)
+    return int(fields[49]) if fields and int(fields[19]) == proc.started else None
+
+
 def thread_states(pid: int) -> dict[int, str]:
     """The state letter of each thread: T is stopped, and t is stopped while it is traced."""
     try:

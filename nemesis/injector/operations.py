@@ -5,7 +5,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
-                "restart", "health", "data": {"path", "installed", "seed"}}}
+                "restart", "health", "service", "reports_peers", "data": {"path", "installed", "seed"}}}
                 or none: as before
                 with {"booted": true}, what a power cut left of its "disk" is reported first
     define      {"server", "empty"}                         for the next `start`; faults keep their hold on the server
@@ -13,6 +13,7 @@ everything that the fault holds here, and verifies that.  Whatever a second faul
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             somebody else's (`nemesis.injector.server.attached`)
     stop        {"how": "stop" | "kill", "stop_s"}          stop the server permanently; not a fault
+    retry                                                   start a server again soon that has exited by itself
     undo        {"fault"}
     disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
     undo-all, status, capabilities
@@ -56,7 +57,7 @@ class Operations:
             **dict.fromkeys(self._actions, self._apply),
             **{do: handler for action in self._actions.values() for do, handler in action.other_requests().items()},
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
-            "status": self._status, "capabilities": lambda request: capabilities.probe(),
+            "retry": self._retry, "status": self._status, "capabilities": lambda request: capabilities.probe(),
         }  # fmt: skip
         do = request.get("do")
         if do not in handlers:
@@ -118,6 +119,13 @@ class Operations:
             return (yield from server.end("kill" if request.get("how") == "kill" else "stop"))
         finally:
             self.host.update_watchdog()  # of a server that did not start again, too
+
+    def _retry(self, request: dict[str, Any]) -> Operation:
+        yield from ()
+        server = self.host.server(request)
+        if server.proc is None and server.restart_at is None and not server.attached:
+            server.plan_restart()
+        return {}
 
     def restart(self, server: ServerProcess) -> Operation:
         """Start a server again that exited by itself.  If that fails, it is tried again later."""

@@ -1,16 +1,14 @@
 """The history of a night under load, as long as one likes: what checking is measured with.
 
-Ten minutes of a run of five servers are simulated, with every kind of fault and as many requests a second as
-`onethrone run` makes.  A night is these ten minutes over and over, each told as what happened after the last: later
+Ten minutes of a run of five servers are simulated, with every kind of fault and ten requests a
+second.  A night is these ten minutes over and over, each told as what happened after the last: later
 ops, higher epochs, new faults, new values.  A *load* of 20 is what 20 times as many clients would have been told: each
 client's op is there 20 times, by other clients and of other values.  So what a night's ops are, and in which numbers,
 is what a run wrote, but for the load.
 
-    write(path, 10_000_000, load=20)      # some 8 hours, 200 requests a second; of 37 ops one is no client's
+    write(path, 1_000_000, load=7)      # 90 % clients' ops, 6 % states, 2.4 % faults
 
-Measured beside it, an hour on five lab hosts: a second had 5.1 states (here 5.2), 1.1 faults begun or ended (1.1), 0.8
-toggles (0.8), and 0.6 servers started or stopped (0.4).  At the rate of requests that a run has by default 10 million
-ops take 4 days, and every third op is no client's.
+Real runs of etcd, ZooKeeper, MongoDB and our server have 88-93 % clients' ops, 2-5 % states and 1-5 % faults.
 """
 
 from __future__ import annotations

@@ -16,9 +16,10 @@ from typing import NamedTuple
 
 import pytest
 
+from onethrone.checker import account
+from onethrone.checker.facts.conditions import certain_majority
+from onethrone.checker.facts.loading import load_readable
 from onethrone.checker.history import Op, read
-from onethrone.checker.time_account import LED
-from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_group
 from tests.support.processes import ONETHRONE
 
@@ -53,15 +54,11 @@ class Figures(NamedTuple):
 
 def led_windows(ops: list[Op], host: str | None) -> set[int]:
     """The windows throughout which the only group of this history is led, with `host` in its healthy majority."""
-    windows: set[int] = set()
-    since: int | None = None
-    for op, account in replay_account(ops):
-        if account.state == LED and (host is None or host in (account.cluster.majority or ())):
-            since = op.time if since is None else since
-        elif since is not None:
-            windows.update(range(since // WINDOW_NS + 1, op.time // WINDOW_NS))
-            since = None
-    return windows
+    table = load_readable(ops)
+    led = account.states(table)["led"]
+    if host is not None:
+        led &= certain_majority(table).where(lambda one: one and not one.gray and host in one.hosts)
+    return {window for since, until in led for window in range(since // WINDOW_NS + 1, until // WINDOW_NS)}
 
 
 def shares(ops: list[Op]) -> tuple[float, float]:

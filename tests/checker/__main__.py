@@ -2,8 +2,8 @@
 
     python -m tests.checker --seeds 1000000 --processes 2 --keep build/referee
 
-prints how often each promise came out valid, invalid and unknown, and each disagreement with its seed and a minimal
-file.  The exit code is 1 if there is any.
+prints how often the referee gave each answer, and each disagreement with its seed and a minimal file.
+The exit code is 1 if there is any.
 With `--histories leases`, the histories are those of candidates for a lease.  With `members`, the members change.
 
 The folder also has the counts so far: the same command with `--resume` goes on where the last one was stopped.

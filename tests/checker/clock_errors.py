@@ -13,7 +13,9 @@ NANOSECOND_S = 1e-9
 
 
 def nemesis(story: Story, step: str, at: float, effects: Any = (), fault: str = "f2", type: str = "ok") -> None:
-    story.add("nemesis", type, "fault", {"fault": fault, "step": step, "effects": effects}, at=at)
+    story.add(
+        "nemesis", type, "fault", {"fault": fault, "step": step, "effects": effects, "evidence": {"n1": {}}}, at=at
+    )
 
 
 def report(story: Story, event: str, at: float, error_s: float = 0, **fields: Any) -> None:

@@ -1,27 +1,14 @@
-"""The known faults of the checkers of commit e326dce, each with a history that shows it.
-
-    python -m tests.checker.known_faults
-
-takes those checkers from git, and prints their answer beside the right one.  The exit code is 1 if a fault does not
-show.  CI may lack the commit, so it only holds today's checkers and the referee to the right answers.
-
-The referee does not judge malformed histories.  For those, the right answer is a refusal (docs/history.md).
-"""
+"""Histories that earlier checkers got wrong, each with its right answer.  For a malformed one, that is a refusal."""
 
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
-import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.checker.referee.case import INVALID, UNKNOWN, VALID
-from tests.checker.referee.trial import judge
+from tests.checker.referee.answers import INVALID, UNKNOWN, VALID
 from tests.checker.story import SETTINGS, good
 
-COMMIT = "e326dce"
 HERE = Path(__file__).parent
 
 
@@ -42,7 +29,7 @@ MISJUDGED = {
     "A1": Misjudged("bad-clock", "stepping-down", INVALID, ("convergence", "stepping-down")),
     "A2": Misjudged("second-epoch", "evidence", INVALID, ("evidence",)),
     "B1": Misjudged("kill-info", "convergence", UNKNOWN),
-    "B2": Misjudged("other-op", "stepping-down", VALID),
+    "B2": Misjudged("other-op", "stepping-down", UNKNOWN),
     "B3": Misjudged("unlucky-order", "convergence", UNKNOWN),
     "B4": Misjudged("ended-early", "stepping-down", UNKNOWN),
     "B5": Misjudged("cut-evidence", "evidence", UNKNOWN),
@@ -65,7 +52,6 @@ class Malformed(NamedTuple):
 
     def write(self, path: Path) -> Path:
         ops = [json.loads(line) for line in good().write(path).read_text().splitlines()]
-        ops = [op for op in ops if op["f"] != "phase"]  # the old checkers had other names for the recovery phases
         ops[0]["value"] |= self.run or {}
         if self.op is not None:
             looking = {**ops[-1], "process": "n1", "f": "state", "value": {"role": "LOOKING"}}
@@ -103,51 +89,3 @@ MALFORMED = {
     "op after end": Malformed('after "end"', op={}, after_end=True),
     "value created twice": Malformed("'create' of 1", op=_CREATE | {"value": 1}),
 }
-
-_OLD_CHECK = """
-import sys
-from onethrone.checker.best_history import BestHistory  # only the old checkers have it
-from onethrone.checker.history import HistoryError
-from onethrone.checker.verdict import check
-try:
-    found = {result.name: result.valid for result in check(sys.argv[1]).results}
-except Exception as error:
-    print("refused" if isinstance(error, HistoryError) else "traceback")
-else:
-    found["leader-history"] = found[BestHistory.name]
-    print({True: "valid", False: "invalid"}.get(found[sys.argv[2]], "unknown") if sys.argv[2] else "accepted")
-"""
-
-
-def old_answer(folder: Path, history: Path, promise: str = "") -> str:
-    """The verdict of the checkers in this folder on a promise.  Without a promise: whether they accept the history."""
-    command = [sys.executable, "-c", _OLD_CHECK, str(history), promise]
-    return subprocess.check_output(command, cwd=folder, text=True, timeout=120).strip()
-
-
-def main() -> int:
-    archive = subprocess.run(
-        ["git", "archive", COMMIT, "checker"], cwd=HERE.parents[1], capture_output=True, check=False
-    )
-    if archive.returncode:
-        print(f"This checkout lacks commit {COMMIT}. Use a full clone.", file=sys.stderr)
-        return 254
-    shown = 0
-    with tempfile.TemporaryDirectory(prefix="old-checkers-") as name:
-        folder = Path(name)
-        subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
-        for row, case in MISJUDGED.items():
-            old, referee = old_answer(folder, case.path, case.promise), judge(case.path)[case.promise]
-            shown += referee == case.right and (old == INVALID) != (referee == INVALID)
-            print(f"{row:4}{case.name:15}{case.promise:16}{COMMIT}: {old:11}referee: {referee}")
-        for row, change in MALFORMED.items():
-            old = old_answer(folder, change.write(folder / "history.jsonl"))
-            shown += old != "refused"
-            print(f"{row:35}{COMMIT}: {old:11}right: refused")
-    total = len(MISJUDGED) + len(MALFORMED)
-    print(f"{shown} of {total} known faults show.")
-    return 0 if shown == total else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())

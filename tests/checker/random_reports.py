@@ -11,7 +11,6 @@ Value = dict[str, Any]
 SECOND = 10**9
 ERRORS = (10**6, 10**8, 5 * 10**8, 2 * SECOND, 10 * SECOND)
 GREAT_ERRORS = (40 * SECOND, 110 * SECOND, 150 * SECOND)
-"""The last is more than the two minutes within which reports are sorted."""
 
 
 class RandomReports:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.checker.random_reports import SECOND, RandomReports, Value
-from tests.checker.referee.trial import PROMISES
+from tests.checker.referee.trial import JUDGES
 
 
 class RandomRun(RandomReports):
@@ -430,7 +430,7 @@ class RandomRun(RandomReports):
         if rng.random() < 0.05:
             value["unjudged"] = rng.sample(["durability", "best-history", "evidence", "epochs"], 2)
         if rng.random() < 0.01:
-            value["unjudged"] = list(PROMISES)
+            value["unjudged"] = [name for name in JUDGES if name != "catch-up"]  # that goes with `convergence`
         if rng.random() < 0.1:
             value["lease_s"] = rng.choice((0.5, 2, 30))
         return value

@@ -16,7 +16,6 @@ from typing import Any
 
 from onethrone.checker.history import Op, encode
 from onethrone.checker.verdict import Verdict, check
-from tests.checker.comparison import compare_file
 
 SETTINGS = {"tick_ms": 100, "init_limit": 5, "sync_limit": 2, "max_notification_interval_ms": 500}
 CONVERGENCE_S = 3.2  # (3 * 5 + 2) * 0.1 + 0.5 + 1
@@ -142,11 +141,7 @@ class Story:
         return path
 
     def check(self, folder: Path) -> Verdict:
-        """The checkers' verdict, with which the referee agrees."""
-        path = self.write(folder / "history.jsonl")
-        verdict = check(path)
-        assert compare_file(path)[1] == []
-        return verdict
+        return check(self.write(folder / "history.jsonl"))
 
     def drop(self, f: str, at: float, process: int | str | None = None) -> None:
         """Removes the ops with this `f` at that time."""

@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.fault_effects import ON_HOSTS
+from onethrone.checker.facts.fact import ON_HOSTS
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import KINDS
 from tests.checker.story import Story, good
@@ -96,9 +96,10 @@ def strings(file: Path) -> set[str]:
     }
 
 
-def test_no_kind_of_fault_is_known_by_name_to_the_checkers() -> None:
-    """They learn from the history what a fault does."""
+def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -> None:
     kinds = KINDS.keys() - {*ON_HOSTS, "stop", "slow"}  # effects, the step that ends a fault, an answer to a lookup
     assert kinds
     by_file = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
+    by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
+    by_file["vacuity.py"] -= {"add-member", "remove-member", "replace-member"}  # nor these from another request
     assert {name: used for name, used in by_file.items() if used} == {}

@@ -12,8 +12,9 @@ import msgspec
 import pytest
 
 from onethrone import checker
-from onethrone.checker import catalog, parsing, schema
-from onethrone.checker.fault_effects import ON_HOSTS, ON_LINKS
+from onethrone.checker import catalog, schema
+from onethrone.checker.facts import parsing
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 

@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import group_results, inconclusive
-from onethrone.checker.history import HistoryError, Op, ReorderBuffer, read
-from onethrone.checker.intervals import RoleIntervals
-from onethrone.checker.promises.durability import FAILED, ValueTable
+from onethrone.checker import group_results
+from onethrone.checker.facts.loading import load
+from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Reason, Result, not_reported
 from onethrone.checker.verdict import check
 from tests.checker.clock_errors import SECOND, assert_spans, report, split
@@ -21,12 +20,6 @@ def test_a_value_that_was_acknowledged_without_an_invoke_must_not_be_lost(tmp_pa
     story = good()
     story.add(1, "ok", "create", 6, at=3.5, server="n1")
     assert story.check(tmp_path).broken == ["durability"]
-
-
-def test_a_read_of_everything_names_the_failed_values_in_it() -> None:
-    values = ValueTable()
-    values.page(5)[5] = FAILED
-    assert values.commit([(0, 9)]) == ([5], [5])
 
 
 def test_a_value_that_only_a_read_of_everything_committed_is_proven_by_that_read(tmp_path: Path) -> None:
@@ -83,7 +76,7 @@ def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> Non
 def test_a_cut_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
     story = Story(3, lease_s=0)
     story.phase("storm", at=50)
-    assert inconclusive.find_horizon(read(story.write(tmp_path / "h.jsonl"))) == 40 * SECOND
+    assert load(story.ops).horizon == 40 * SECOND
     story.ops[0].value = 7
     with pytest.raises(HistoryError, match="the value of 'run'"):
         check(story.write(tmp_path / "h.jsonl"))
@@ -95,17 +88,3 @@ def test_starvation_may_have_begun_before_a_state_that_is_sorted_ahead_of_it(tmp
         report(story, f"{host} LOOKING", 21)
         report(story, f"{host} starved", 22, 4)
     assert_spans(story, tmp_path, 8, 8)
-
-
-def test_a_state_is_possibly_current_at_the_instant_of_its_end() -> None:
-    intervals_by_host = RoleIntervals(["n1"])
-    intervals_by_host.feed(Op(1, 10, "n1", "info", "state"), 10, "n1", (1, 1), leads=True)
-    intervals_by_host.feed(Op(2, 20, "n1", "info", "state"), 20, "n1", None, leads=False)
-    assert intervals_by_host.may_have_converged(["n1"], 20, 30) == [(20, 1, 20, 2)]
-
-
-def test_a_full_window_passes_ops_on_though_nobody_asks_for_them() -> None:
-    order = ReorderBuffer(ops_max=2)
-    for index, time in enumerate((10, 20, 30, 5)):
-        order.push(Op(index, time, "n1", "info", "state"))
-    assert list(order.late) == [3]

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
 
-from onethrone.checker.convergence_watch import ConvergenceWatch
 from onethrone.checker.custom import Violation
 from onethrone.checker.history import Op
-from onethrone.checker.promises import convergence, stepping_down
-from onethrone.checker.verdict import check
-from onethrone.harness.results import run_op, verdict_file
-from tests.checker.comparison import GENERATORS, compare_file
+from onethrone.checker.watch import ConvergenceWatch
+from onethrone.harness.results import verdict_file
 from tests.checker.lease_story import LeaseStory, handover
 from tests.checker.shared_stories import (
     FAST,
@@ -91,24 +87,6 @@ def test_a_custom_promise_rests_on_timing_unless_it_says_otherwise(tmp_path: Pat
     verdict_file.write(judged(story, tmp_path), tmp_path / "results.json")
     again = verdict_file.recheck(tmp_path)
     assert (again.valid, [violation.code for violation in again.unconfirmed]) == ("unknown", ["own:mine"])
-
-
-@pytest.mark.parametrize("histories", GENERATORS)
-def test_the_referee_agrees_on_random_histories_with_fast_bounds(histories: str, tmp_path: Path) -> None:
-    path, listed = tmp_path / "history.jsonl", 0
-    for seed in range(10):
-        GENERATORS[histories](seed).write(path)
-        first, rest = path.read_text().split("\n", 1)
-        op, run = json.loads(first), run_op.run_of(path)
-        assert run is not None
-        own = {"convergence_s": convergence.bound_ns(run) / 1e9, "stepping_down_s": stepping_down.bound_ns(run) / 1e9}
-        bounds = own | ({"takeover_s": run.lease.takeover_s} if run.lease else {})
-        op["value"] |= {"speedup": 4, "fast_bounds": {name: bound_s / 4 for name, bound_s in bounds.items()}}
-        op["value"]["bounds"] = op["value"].get("bounds", {}) | own
-        path.write_text(f"{json.dumps(op)}\n{rest}")
-        assert compare_file(path)[1] == [], seed
-        listed += bool(check(path).fast_misses)
-    assert listed
 
 
 # ---- holding the faults ----------------------------------------------------------------------------------------------

@@ -79,18 +79,6 @@ def test_whom_a_vote_is_for_may_stand_in_quotes(leader: Any, wrong: list[str], t
     assert list(story.check(tmp_path).broken) == wrong
 
 
-@pytest.mark.parametrize(("host", "valid"), [("n4", False), ("n1", "unknown")])
-def test_only_the_clock_of_a_voter_makes_convergence_doubtful(host: str, valid: bool | str, tmp_path: Path) -> None:
-    ensemble: dict[str, Any] = {f"n{sid}": {"sid": sid} for sid in (1, 2, 3)}
-    story = led(ensemble=ensemble | {"n4": {"sid": 4, "role": "observer"}})
-    story.add(host, "info", "started", at=1.0, time_error=130 * 10**9)
-    for voter in story.hosts:
-        story.state(voter, at=2.0)
-    story.end(at=200.0)
-    result = next(r for r in story.check(tmp_path).results if r.name == "convergence")
-    assert result.valid is valid
-
-
 # ---- what makes no sense ---------------------------------------------------------------------------------------------
 
 

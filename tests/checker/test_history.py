@@ -15,8 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.history import History, HistoryError, Op, ReorderBuffer, Writer, decode, encode, ordered, read
-from onethrone.checker.history.ordering import DROP_BATCH
+from onethrone.checker.history import History, HistoryError, Op, Writer, decode, encode, ordered, read
 from onethrone.checker.history.reader import open_file
 
 
@@ -235,30 +234,8 @@ def test_a_report_learned_late_from_another_stream_of_a_host_is_put_in_its_place
     assert [op.index for op in ordered(ops)] == [0, 2, 1]
 
 
-def test_an_op_that_comes_after_the_window_is_recorded_as_late() -> None:
-    order = ReorderBuffer(window_ns=10)
-    out = []
-    for op in (host_op(0, 0), host_op(1, 20), host_op(2, 40), host_op(3, 5)):
-        order.push(op)
-        out += [ready.index for ready in order.pop_ready()]
-    out += [op.index for op in order.pop_all()]
-    assert out == [0, 1, 3, 2]
-    assert list(order.late) == [3]
-
-
-def test_the_window_holds_a_bounded_number_of_ops() -> None:
-    order = ReorderBuffer(ops_max=10)
-    held = []
-    for i in range(1000):
-        order.push(host_op(i, i))
-        order.pop_ready()
-        held.append(len(order._buffer) - order._first)
-        assert len(order._buffer) <= 10 + DROP_BATCH + 1
-    assert max(held) == 10
-
-
 @given(st.lists(st.tuples(st.integers(0, 50), st.sampled_from(["n1", "n2", "nemesis"])), max_size=20))
-def test_within_the_window_sorting_equals_sorting_everything(reports: list[tuple[int, str]]) -> None:
+def test_ops_without_a_host_clock_are_sorted_by_time(reports: list[tuple[int, str]]) -> None:
     ops = [host_op(i, time, process=process) for i, (time, process) in enumerate(reports)]
     assert list(ordered(ops)) == sorted(ops, key=lambda op: (op.time, op.index))
 
@@ -284,16 +261,3 @@ def test_iterating_twice_reads_twice(tmp_path: Path) -> None:
         writer.append("n1", "info", "state", time=0)
     history = History(tmp_path / "history.jsonl")
     assert list(history) == list(history)
-
-
-@pytest.mark.parametrize("count", [1, 2, 5000])
-@pytest.mark.parametrize("cut", [0, 30])
-def test_the_last_op_that_is_whole_is_found_from_the_end(count: int, cut: int, tmp_path: Path) -> None:
-    path = tmp_path / "history.jsonl"
-    ops = [Op(i, i, "n1", "info", "state", "x" * 100) for i in range(count)]
-    path.write_bytes(b"".join(map(encode, [*ops, Op(count, count, "n1", "info", "state")]))[: -cut or None])
-    last = History(path).last()
-    assert last is not None
-    assert last.index == (count - 1 if cut else count)
-    path.write_bytes(encode(ops[0]))
-    assert History(path).last() == ops[0]

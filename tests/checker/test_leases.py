@@ -15,8 +15,6 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.history import HistoryError
-from onethrone.checker.leases import record
-from onethrone.checker.verdict import check
 from onethrone.harness.cli.check import render
 from tests.checker.lease_story import LeaseStory, handover
 from tests.checker.story import cut, good
@@ -44,7 +42,7 @@ def judge(tmp_path: Path) -> Judge:
 
 def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
     verdict = handover().check(tmp_path)
-    assert "no two candidates acted at once in 2 leaderships" in verdict.details
+    assert (verdict.valid, verdict.failovers, verdict.results[0].stats["tenures"]) == (True, 1, 2)
     assert tuple(result.name for result in verdict.results) == tuple(catalog.promises_of(THROUGH_LEASE))
     assert verdict.longest.leaderless_s == 3
     assert verdict.account_s == {"led": 86, "waiting": 3, "faulted": 0, "excused": 0, "unobserved": 0}
@@ -54,8 +52,8 @@ def test_a_clean_handover_is_valid_and_measured(tmp_path: Path) -> None:
 def test_a_leader_that_is_cut_off_and_goes_on_is_invalid(tmp_path: Path) -> None:
     story = handover(stops_at=61.4)
     verdict = story.check(tmp_path)
-    assert verdict.headline == "Invalid: n2 and n3 both acted for 41.2 s."
     (overlap,) = verdict.violations
+    assert overlap.numbers["overlap_s"] == 41.2
     assert (overlap.servers, overlap.leader, overlap.since) == (["n2", "n3"], "n3", 20 * 10**9)
     assert [story.ops[index].process for index in overlap.ops] == ["n2", "n3", "n2"]
     assert [fault["f"] for fault in overlap.faults] == ["partition"]
@@ -70,7 +68,7 @@ def test_a_valid_run_says_what_slow_acts_could_hide(tmp_path: Path, pace_s: int,
             story.act(host, at, pace_s)
     verdict = story.finish(90).check(tmp_path)
     assert verdict.valid is True
-    assert ("Acts were 3.0 s apart, so an overlap of up to 6.0 s could go unnoticed." in verdict.summary) == warned
+    assert verdict.results[0].stats.get("slow_pace_s") == (pace_s if warned else None)
     assert ("unnoticed" in verdict.summary) == warned
 
 
@@ -132,12 +130,6 @@ def test_a_missing_line_may_have_been_a_lead(host: str, expected: str, judge: Ju
     story = handover(stops_at=60)
     story.add(host, "info", "unreadable", {"line": "LE", "why": "truncated"}, at=30)
     assert judge(story) == expected
-
-
-def test_memory_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record, "RECORDS_MAX", 9)
-    verdict = check(handover().write(tmp_path / "history.jsonl"))  # without the referee, which has no such limit
-    assert (verdict.valid, [reason.code for reason in verdict.unknown]) == ("unknown", ["too-many"])
 
 
 @pytest.mark.parametrize(("change", "error"), [
@@ -212,12 +204,6 @@ def test_a_proven_overlap_leaves_no_doubt_about_its_last_act(tmp_path: Path) -> 
     story.acts("n2", 28, 28)
     verdict = story.check(tmp_path)
     assert (verdict.valid, verdict.unknown) == (False, [])
-
-
-def test_a_late_act_is_named(tmp_path: Path) -> None:
-    story = handover()
-    story.acts("n2", 70, 70)
-    assert "n2 acted once more at 70.0 s, 50.0 s after n3 had taken over" in story.check(tmp_path).summary
 
 
 @pytest.mark.parametrize(("error_s", "expected"), [(0.4, "overlap"), (0.6, "valid")])
@@ -302,15 +288,11 @@ def test_candidates_that_act_together_before_any_fault_may_take_turns(
     assert judge(story.finish(60)) == expected
 
 
-def test_a_run_that_stops_before_any_fault_gives_both_reasons(tmp_path: Path) -> None:
+def test_a_run_that_stops_before_any_fault_does_not_ask_for_faults(judge: Judge) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 3)
     story.acts("n3", 1.1, 3.1)
-    assert story.finish(3.2).check(tmp_path).headline == (
-        "Unknown: mutual-exclusion: n2 and n3 seemed to act together before any fault. Either they have no working "
-        "lock, or they take quick turns. If they take turns, print LEAD before each turn, once you hold the lock, and "
-        "ACT at least three times in the turn."
-    )
+    assert judge(story.finish(3.2)) == "unknown: turns-unclear"
 
 
 def test_slow_turns_before_any_fault_put_later_overlaps_in_doubt(judge: Judge) -> None:
@@ -450,6 +432,13 @@ def test_a_second_pause_earns_no_second_grace(stops_at: float, expected: str, ju
     assert judge(story.finish(90)) == expected
 
 
+def test_a_pause_that_was_not_verified_acquits_nobody(judge: Judge) -> None:
+    story = paused_leader(45)
+    story.cut_off("n4", 50, 70)
+    next(op for op in story.ops if op.f == "pause" and op.type == "ok").type = "info"
+    assert judge(story) == "unknown: in-doubt"
+
+
 def test_a_pause_does_not_excuse_what_came_before_it(judge: Judge) -> None:
     story = handover(stops_at=45)
     story.pause("n2", 25, 40)
@@ -495,7 +484,7 @@ def test_a_throttled_candidate_stalls_for_as_long_as_its_work_is_delayed(
 
 @pytest.mark.parametrize("effect", ["disk", "cpu"])
 @pytest.mark.parametrize(("delay_s", "stops_at", "expected"), [
-    (5, 34, "valid paused"), (5, 75, "unknown: stall-unclear"), (3600, 75, "valid paused"),
+    (5, 34, "valid paused"), (5, 75, "unknown: in-doubt"), (3600, 75, "valid paused"),
 ])  # fmt: skip
 def test_a_fault_that_lasts_acquits_for_no_more_than_one_delay_and_the_grace(
     effect: str, delay_s: float, stops_at: float, expected: str, judge: Judge
@@ -602,7 +591,7 @@ def test_a_wrong_clock_is_an_excuse(host: str, jump: bool, stops_at: float, expe
     ("n1", {"delay_s": 2}, 23, "overlap"),
     ("n1", {"delay_s": 3600}, 41, "overlap"),
     ("n4", {"drift": 3}, 21, "overlap"),
-    ("n2", None, 27, "unknown: old-history"),
+    ("n2", None, 27, "unknown: in-doubt"),
     ("n2", None, 41, "overlap"),
 ])  # fmt: skip
 def test_a_clock_excuses_only_what_it_gained_or_lost(
@@ -636,11 +625,10 @@ def test_a_store_that_crashes_accuses_nobody_and_makes_the_run_unknown(judge: Ju
     assert judge(story) == "unknown: crashed"
 
 
-@pytest.mark.parametrize(("stops_at", "expected"), [(25, "valid store-lost-data"), (60, "unknown: disk-lied")])
-def test_a_lying_disk_never_accuses(stops_at: float, expected: str, judge: Judge) -> None:
-    story = handover(stops_at)
+def test_a_lying_disk_never_accuses(judge: Judge) -> None:
+    story = handover(60)
     story.effect("disk-lying", [{"disk": ["n1"]}], 15, 18, forgets=True)
-    assert judge(story) == expected
+    assert judge(story) == "unknown: data-fault"
 
 
 def test_a_fault_with_unknown_effects_never_accuses(judge: Judge) -> None:
@@ -685,6 +673,13 @@ def test_a_short_leadership_with_a_lower_token_may_be_merely_late(stops_at: floa
     story.acts("n3", 30, stops_at, token=6)
     story.acts("n4", 42, 60, token=8)
     assert judge(story.finish(60)) == expected
+
+
+@pytest.mark.parametrize(("second", "expected"), [(7, "token-reused"), (6, "unknown: events-missing")])
+def test_a_missing_line_cannot_undo_a_shared_token(second: int, expected: str, judge: Judge) -> None:
+    story = with_tokens(7, second)
+    story.add("n3", "info", "unreadable", {"line": "AC", "why": "truncated"}, at=0.5)
+    assert judge(story) == expected
 
 
 def test_a_candidate_may_get_its_own_lease_back(judge: Judge) -> None:
@@ -778,6 +773,13 @@ def test_somebody_takes_over_within_the_bound(at: float, options: Any, expected:
     assert judge(dead_leader(at, **options)) == expected
 
 
+@pytest.mark.parametrize(("at", "expected"), [(22, "valid"), (24, "unknown: clock-error"), (28, "no-takeover")])
+def test_a_takeover_is_timed_in_both_readings(at: float, expected: str, judge: Judge) -> None:
+    story = dead_leader(at + 3)
+    story.act("n3", at, time_error=2 * 10**9)
+    assert judge(story) == expected
+
+
 def test_a_holder_is_cut_off_and_nobody_ever_takes_over(judge: Judge) -> None:
     story = LeaseStory()
     story.acts("n2", 1, 17)
@@ -847,7 +849,7 @@ EVERY_LINK = [{"degraded": {"n1": ["n2", "n3", "n4"]}}]
     ([{"clock": ["n2"]}], {"drift": 3}, 60, "no-takeover"),
     ([{"clock": ["n4"]}], {"drift": 3}, 60, "no-takeover"),
     ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 60, "no-takeover"),
-    ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 40, "unknown: gray-rival"),
+    ([{"degraded": {"n4": ["n1", "n2", "n3"]}}], {"loss": 0.5}, 40, "unknown: in-doubt"),
     ([{"degraded": {"n3": ["n4"]}}], {"loss": 0.5}, 40, "no-takeover"),
 ])  # fmt: skip
 def test_a_fault_stops_the_clock_only_if_it_can_prevent_a_takeover(
@@ -902,7 +904,7 @@ def test_a_busy_machine_neither_accuses_nor_explains_an_outage(at: float, expect
 
 
 @pytest.mark.parametrize("fault", [LeaseStory.kill, LeaseStory.pause, LeaseStory.cut_off])
-@pytest.mark.parametrize(("at", "expected"), [(38, "valid"), (55, "unknown: interrupted")])
+@pytest.mark.parametrize(("at", "expected"), [(38, "valid"), (55, "unknown: in-doubt")])
 def test_frequent_faults_hide_no_outage(fault: Any, at: float, expected: str, judge: Judge) -> None:
     story = dead_leader(at)
     for begin in range(20, int(at), 10):

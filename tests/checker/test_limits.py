@@ -7,31 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import dispatch, tcp_backoff
-from onethrone.checker.history import HistoryError, Op, ReorderBuffer, Writer, encode, ordering, read, reader
-from onethrone.checker.promises import stepping_down
+from onethrone.checker import tcp_backoff
+from onethrone.checker.facts.loading import load
+from onethrone.checker.history import HistoryError, Op, Writer, encode, read, reader
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import check
-from tests.checker.many_groups import HOSTS, with_groups
-from tests.checker.story import Story, cut, good
-
-
-def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stepping_down, "SPANS_MAX", 1)
-    story = Story()
-    story.elect("n3", epoch=1, at=0.5)
-    for at in (10, 30, 50):
-        story.fault(f"f{at}", "partition", cut("n3", "n1 n2"), begin=at, end=at + 10)
-    story.end(at=70)
-    assert "(the longest of 3 cases)" in story.check(tmp_path).summary
-
-
-def test_ops_that_were_released_are_dropped() -> None:
-    order = ReorderBuffer(window_ns=1)
-    for index in range(3 * ordering.DROP_BATCH):
-        order.push(Op(index, index, "n1", "info", "state"))
-    order.pop_ready()
-    assert len(order._buffer) < ordering.DROP_BATCH
+from tests.checker.story import good
 
 
 @pytest.mark.parametrize(("after_bytes", "ratio", "refused"), [(1, 2, True), (1, 200, False), (10**9, 2, False)])
@@ -57,24 +38,12 @@ def test_a_promise_that_is_not_judged_adds_no_violation_to_the_verdict(tmp_path:
     assert not story.check(tmp_path).violations
 
 
-def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    story = Story()
-    story.add("n1", "info", "started", {"accepted_epoch": 0, "current_epoch": 1}, at=1)
-    story.phase("storm", at=200)
-    with_groups({"early": HOSTS}, story).add("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
-    story.end(at=202)
-    at_once = story.check(tmp_path).to_dict()
-    monkeypatch.setattr(dispatch, "BATCH_OPS", 1)
-    assert story.check(tmp_path).to_dict() == at_once
-
-
 def test_notes_on_silent_connections_are_limited() -> None:
-    backoff = tcp_backoff.BackoffNotes()
-    for _ in range(2 * tcp_backoff.NOTES_MAX):
-        backoff.feed(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
-    assert len(backoff.notes) == tcp_backoff.NOTES_MAX
+    story = good()
+    for number in range(2 * tcp_backoff.NOTES_MAX):
+        story.fault(f"s{number}", "partition", [], begin=1.6, end=1.7)
+        story.entries[-1][2].value["evidence"] = {"n1": {"silent_ms": {"a:1": 9000}}}
+    assert len(tcp_backoff.notes(load(story.ops).faults)) == tcp_backoff.NOTES_MAX
 
 
 def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:

@@ -54,12 +54,11 @@ def output_of(copy: Path, command: str, code: int = 0) -> str:
     return done.stdout
 
 
-def test_the_new_promise_is_listed(copy: Path) -> None:
+@pytest.mark.slow
+def test_it_is_listed_and_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
     rows = json.loads(output_of(copy, "list promises --json"))["promises"]
     assert {"name": "few-epochs", "description": STATEMENT, "built_in": True} in rows
 
-
-def test_it_judges_a_run_that_is_older_than_itself(copy: Path) -> None:
     verdict = json.loads(output_of(copy, "check old --json --junit junit.xml", code=1))
     (sentence,) = (damage["text"] for damage in verdict["damage"] if damage["code"] == "too-many-epochs")
     assert " led in " in sentence
@@ -95,7 +94,6 @@ def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last()
         ({"category": "saftey"}, "category has to be one of safety, liveness"),
         ({"needs": ("luck",)}, "needs has to be one of"),
         ({"statement": "No {server} fails."}, "may only contain {leader} and {epoch}"),
-        ({"check": object}, "lacks op_types, state_filter, feed, finish"),
     ],
 )
 def test_a_mistake_in_a_declaration_is_named_at_once(mistake: dict[str, Any], message: str) -> None:

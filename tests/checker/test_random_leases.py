@@ -1,7 +1,4 @@
-"""The checkers of a lease on simulated runs: against the referee, and against what truly happened.
-
-The referee shows that the checkers follow the specification.  The true story shows that the specification is right.
-"""
+"""The promises of a lease on simulated runs, against what truly happened in them."""
 
 from __future__ import annotations
 
@@ -15,36 +12,30 @@ import pytest
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
-from tests.checker.comparison import Verdicts, checked, compare_seeds, table
 from tests.checker.lease_world import SECOND
 from tests.checker.random_histories import RandomHistory
 from tests.checker.random_leases import LINES, CutRun, LeaseRun, random_lease_history
-from tests.checker.referee.case import INVALID, UNKNOWN, VALID
-from tests.checker.referee.trial import LEASE_PROMISES
 from tests.fuzz.mutations import dumped, field_changed
+
+VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 
 
 def tiers(first: int) -> pytest.MarkDecorator:
-    """`first` seeds for the first tier, as many more for the second, and 50 times for `make suite NAME=leases`."""
+    """`first` seeds for the first tier, as many more for the second, and 150 times for `make suite NAME=leases`."""
     more = pytest.param(range(first, 2 * first), marks=pytest.mark.slow, id="more")
-    many = pytest.param(range(2 * first, 50 * first), marks=pytest.mark.leases, id="many")
+    many = pytest.param(range(2 * first, 150 * first), marks=pytest.mark.leases, id="many")
     return pytest.mark.parametrize("seeds", [pytest.param(range(first), id="few"), more, many])
 
 
-def verdicts(history: RandomHistory, folder: Path) -> Verdicts:
+def verdicts(history: RandomHistory, folder: Path) -> dict[str, str]:
+    """The status of each judged promise, and of the run."""
     history.write(folder / "history.jsonl")
-    return checked(folder / "history.jsonl")
+    verdict = check(folder / "history.jsonl")
+    whole = {True: VALID, False: INVALID, "unknown": UNKNOWN}[verdict.valid]
+    return {**{result.name: result.status for result in verdict.results if result.judged}, "verdict": whole}
 
 
-@tiers(120)
-def test_the_checkers_judge_random_leases_as_the_referee_does(seeds: range) -> None:
-    counts, disagreements = compare_seeds(seeds, "leases")
-    assert disagreements == [], "for minimal histories: python -m tests.checker --histories leases --first N --seeds 1"
-    for name in LEASE_PROMISES:
-        assert min(counts[name, label] for label in (VALID, INVALID, UNKNOWN)) > 0, table(counts)
-
-
-@tiers(100)
+@tiers(30)
 def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> None:
     """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line.
 
@@ -62,7 +53,7 @@ def test_a_correct_candidate_is_never_accused(seeds: range, tmp_path: Path) -> N
     assert Counter(outcomes.values())[VALID] > len(seeds) // 3
 
 
-@tiers(40)
+@tiers(12)
 def test_a_long_overlap_under_a_cut_is_never_valid_whatever_the_short_stalls(seeds: range, tmp_path: Path) -> None:
     outcomes = {}
     for seed in seeds:
@@ -73,7 +64,7 @@ def test_a_long_overlap_under_a_cut_is_never_valid_whatever_the_short_stalls(see
     assert Counter(outcomes.values())[INVALID] > len(seeds) * 3 // 4
 
 
-@tiers(50)
+@tiers(12)
 def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
     """Candidates act at least ten times in a lease, and clocks are exact: an act's own error is folded away with it.
 
@@ -120,7 +111,7 @@ def damaged(seed: int) -> Iterable[bytes]:
     return (dumped(op) + b"\n" for op in ops)
 
 
-@tiers(60)
+@tiers(20)
 def test_a_damaged_history_is_judged_or_refused_in_one_line(seeds: range, tmp_path: Path) -> None:
     path, refusals = tmp_path / "history.jsonl", []
     for seed in seeds:

@@ -1,94 +1,73 @@
-"""The checkers against the referee, on random histories: each promise, valid or invalid or unknown.
-
-The 3,000 histories take about 25 s of one core; the suite `referee` runs a million.  A disagreement fails with the
-seed and the minimal history, printed as lines.
-"""
+"""The checkers against the referee.  `python -m tests.checker` compares more histories, and shrinks a disagreement."""
 
 from __future__ import annotations
 
-import json
+from collections.abc import Iterator
 from pathlib import Path
+from statistics import mean
 
 import pytest
 
-import onethrone.checker.promises.convergence
-import tests.checker.referee.liveness
-from tests.checker.comparison import checked, compare, compare_file, compare_seeds, shrink, table
-from tests.checker.random_histories import random_history
-from tests.checker.referee.case import DAMAGE_OR_BUG, INVALID, UNKNOWN, VALID
-from tests.checker.referee.trial import JUDGED, PROMISES, judge
+from tests.checker.comparison import GENERATORS, checked, compare_file, differences
+from tests.checker.referee.answers import BROKEN, Answer
+from tests.checker.referee.trial import JUDGES, LEASE_JUDGES, judge
 
-HISTORIES = 1_500
-PARTS = 3
-FOUND = sorted((Path(__file__).parent / "disagreements").glob("*.jsonl"))
-"""Small histories on which the checkers, the referee and the page once differed in two at least."""
-
-SMALL = sorted((Path(__file__).parent.parent / "histories").glob("*.jsonl"))
-
-
-@pytest.mark.parametrize("part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, PARTS))])
-def test_the_checkers_judge_random_histories_as_the_referee_does(part: int, tmp_path: Path) -> None:
-    seeds = range(part * HISTORIES // PARTS, (part + 1) * HISTORIES // PARTS)
-    counts, disagreements = compare_seeds(seeds)
-    kinds = {kind: seed for seed, kind in reversed(disagreements)}
-    descriptions = [
-        f"seed {seed}: {kind}\n" + "\n".join(json.dumps(op) for op in smallest.ops)
-        for kind, seed in sorted(kinds.items())[:5]
-        for smallest in [shrink(random_history(seed), kind, tmp_path / "h.jsonl")]
-    ]
-    assert not descriptions, f"{len(disagreements)} disagreements of {len(kinds)} kinds\n" + "\n\n".join(descriptions)
-    # Else the histories would show nothing about the promise.
-    for name in JUDGED:
-        assert min(counts[name, label] for label in (VALID, INVALID)) > 0, table(counts)
+HERE = Path(__file__).parent
+STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
+SEEDS = {"servers": 100, "members": 15, "leases": 50}
+PLANTED = {
+    "the bound of convergence is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
+    "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
+    "no mild wait is too long": ("members", "waits.Wait.is_overdue", False),
+    "there is no harsh reading": ("servers", "waits._harsh_overruns", lambda *_: []),
+    "nothing is in doubt": ("servers", "facts.loading.DOUBTS", ()),
+    "no host is starved": ("servers", "facts.starvation.periods", lambda _: []),
+    "nothing is gray": ("servers", "facts.conditions.Majority.is_gray", False),
+    "no change is decided": ("members", "membership.Membership.decide", lambda *_: []),
+    "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),
+}
+"""Changes to the checker: the histories that show each, what it replaces, and by what."""
+Answers = dict[Path, dict[str, Answer]]
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(40), pytest.param(range(40, 190), marks=pytest.mark.slow)], ids=["few", "more"]
-)
-def test_the_checkers_judge_changes_of_membership_as_the_referee_does(seeds: range) -> None:
-    counts, disagreements = compare_seeds(seeds, "members")
-    assert disagreements == []
-    for name in ("convergence", "gray-failures", "no-crash"):
-        assert min(counts[name, label] for label in (VALID, INVALID, UNKNOWN)) > 0, table(counts)
+@pytest.fixture(scope="module")
+def answers(tmp_path_factory: pytest.TempPathFactory) -> Answers:
+    folder, found = tmp_path_factory.mktemp("referee"), {}
+    for histories, seeds in SEEDS.items():
+        for seed in range(seeds):
+            GENERATORS[histories](seed).write(path := folder / f"{histories}-{seed}.jsonl")
+            found[path] = judge(path)
+    return found
 
 
-def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The histories are shorter than the two minutes after which a stretch is judged, so it is made two seconds.
-
-    Reports of a time before that are more, and both judges accuse less.
-    """
-    monkeypatch.setattr(onethrone.checker.promises.convergence, "SETTLED_NS", 2 * 10**9)
-    monkeypatch.setattr(tests.checker.referee.liveness, "WINDOW_NS", 2 * 10**9)
-    disagreements = [(n, k) for n in range(200) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
-    assert disagreements == []
+def disagreements(answers: Answers, histories: str) -> Iterator[str]:
+    paths = (path for path in answers if path.stem.startswith(histories))
+    return (f"{path.stem}: {kind}" for path in paths for kind in differences(checked(path), answers[path]))
 
 
-def test_a_leader_lost_long_after_the_last_judgement_is_missed(tmp_path: Path) -> None:
-    """Ten minutes with a leader, which are judged while they go on, and then none: the same window is judged on."""
-    ops = [json.loads(line) for line in (SMALL[0].parent / "bad-throne-empties-without-a-fault.jsonl").open()]
-    emptied = next(n for n, op in enumerate(ops) if op["index"] == 46)
-    later = [{**op, "time": op["time"] + 600 * 10**9} for op in ops[emptied:]]
-    phase = {"process": "controller", "type": "info", "f": "phase", "value": {"phase": "everyone"}}
-    between = [{"time": second * 10**9, **phase} for second in (200, 400, 600)]
-    lines = [json.dumps({**op, "index": n}) for n, op in enumerate([*ops[:emptied], *between, *later])]
-    path = tmp_path / "h.jsonl"
-    path.write_text("\n".join(lines) + "\n")
-    assert checked(path)["convergence"] == judge(path)["convergence"] == INVALID
+@pytest.mark.parametrize("histories", SEEDS)
+def test_they_agree_on_random_histories(histories: str, answers: Answers) -> None:
+    assert list(disagreements(answers, histories)) == []
 
 
-@pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in FOUND])
-def test_the_checkers_and_the_referee_agree_where_they_once_did_not(path: Path) -> None:
+def test_most_answers_are_exact(answers: Answers) -> None:
+    given = {name: [of[name] for of in answers.values() if name in of] for name in JUDGES | LEASE_JUDGES}
+    shares = {name: mean(len(answer) == 1 for answer in some) for name, some in given.items()}
+    assert mean(shares.values()) > 0.75, shares
+
+
+def test_it_convicts_by_each_promise_but_one(answers: Answers) -> None:
+    given = [*answers.values(), *(judge(path) for path in STORED if path.stem.startswith("bad-"))]
+    assert [name for name in JUDGES | LEASE_JUDGES if all(of.get(name) != BROKEN for of in given)] == ["catch-up"]
+
+
+@pytest.mark.parametrize("change", PLANTED)
+def test_the_referee_notices_that(change: str, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
+    histories, target, replacement = PLANTED[change]
+    monkeypatch.setattr(f"onethrone.checker.{target}", replacement)
+    assert any(disagreements(answers, histories))
+
+
+@pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in STORED if not p.stem.startswith("malformed")])
+def test_they_agree_on_the_stored_histories(path: Path) -> None:
     assert compare_file(path)[1] == []
-
-
-@pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in SMALL if not p.stem.startswith("malformed")])
-def test_the_referee_judges_the_small_histories_as_their_verdicts_say(path: Path) -> None:
-    want = json.loads(path.with_suffix(".verdict.json").read_text())
-    verdicts = judge(path)
-    for name, verdict in verdicts.items():
-        if verdict == DAMAGE_OR_BUG:
-            verdicts[name] = INVALID if want["broken"] else UNKNOWN
-    assert verdicts["verdict"] == {True: VALID, False: INVALID, "unknown": UNKNOWN}[want["valid"]]
-    assert {name for name in PROMISES if verdicts.get(name) == INVALID} == set(want["broken"])

@@ -15,13 +15,13 @@ def figures(story: Story, folder: Path) -> dict[str, dict[str, Any]]:
 def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None:
     """Windows: all until 2 s, n1 and n2 until 4 s, all until 5.1 s, n2 and n3 until 7.12 s, all until the end.
 
-    Before them, n1 and n2 have one of no length while n3 still boots.  Nobody leads from the start at 0.1 s to 0.55 s.
+    Nobody leads from the start at 0.1 s to 0.55 s.
     n1 and n2 have no leader from 2.02 s to 2.65 s, and n3 leads without a quorum from 2.02 s to 2.3 s.  All wait
     for n3 to follow from 4.02 s to 4.3 s, and for n1 from 7.12 s to 7.5 s.
     """
     assert figures(good(), tmp_path) == {
         "unique-leader": {"epochs": 2, "established": 2},
-        "epochs": {"reports": 18},
+        "epochs": {"reports": 16},
         "votes": {},
         "stored": {},
         "no-crash": {"crashes": 0},
@@ -39,10 +39,10 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "evidence": {"leaderships": 2},
         "convergence": {
             "bound_s": 3.2,
-            "windows": 6,
+            "windows": 5,
             "proving": 5,
             "failovers": 1,
-            "short": 1,
+            "short": 0,
             "longest_without_leader_s": 0.63,
             "longest_leaderless_s": 0.63,
             "leaderless_from_s": 2.02,
@@ -51,6 +51,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         },
         "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
         "availability": {"bound_s": 5.2, "longest_gap_s": 2.01},
+        "catch-up": {"bound_s": 10.0, "longest_s": 0.0},
         "gray-failures": {"bound_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
     }
 
@@ -67,17 +68,17 @@ def test_what_happened_is_counted(tmp_path: Path) -> None:
 
 
 def test_a_window_without_a_leader_is_short_or_accused(tmp_path: Path) -> None:
-    """n1 and n2 wait for no time, all from 0.15 s to 1 s, and n2 and n3 from 1.02 s on: n1 never finishes its boot."""
+    """All wait from 0.15 s to 1 s, and n2 and n3 from 1.02 s on: n1 never finishes its boot."""
     story = Story(3)
     story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.1)
     story.fault("f2", "kill", [{"down": ["n1"]}], begin=5.2, end=6.0)
     story.end(at=7.0)
     assert figures(story, tmp_path)["convergence"] == {
         "bound_s": 3.2,
-        "windows": 3,
+        "windows": 2,
         "proving": 1,
         "failovers": 0,
-        "short": 2,
+        "short": 1,
         "longest_without_leader_s": 5.98,
         "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "excused": 0.02, "unobserved": 0.0},
     }
@@ -98,7 +99,7 @@ def test_each_time_that_a_leader_loses_its_quorum_counts(tmp_path: Path) -> None
 
 def test_each_time_that_the_ensemble_is_partly_connected_counts(tmp_path: Path) -> None:
     """n1 and n3 are cut from each other; n2 reaches both.  n3 has its quorum until n2 looks for a leader."""
-    story = Story(3)
+    story = Story(3, known_limits=[])
     story.elect("n3", epoch=1, at=0.5)
     story.fault("f1", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=1.0, end=1.5)
     story.state("n1", at=2.0)

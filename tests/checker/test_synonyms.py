@@ -110,7 +110,5 @@ def test_the_keys_and_groups_of_a_system_file(word: str, tmp_path: Path, capsys:
 
 
 def test_mistakes_in_a_system_file_are_found_under_either_word(tmp_path: Path) -> None:
-    text = SYSTEM.format(word="term") + 'terms = "always"\n'
-    assert [line[:31] for line in refused(tmp_path, text)] == ["8: [claims] epochs: needs a plu"]
     both = 'epoch_word = "view"\n' + SYSTEM.format(word="term")
     assert refused(tmp_path, both) == ["3: term_word: this is the same key as epoch_word; give only one of them"]

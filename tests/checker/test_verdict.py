@@ -1,8 +1,7 @@
-"""The verdict: how results combine, what is withdrawn, and the vacuity rule."""
+"""The verdict: how results combine, what is in doubt, and the vacuity rule."""
 
 from __future__ import annotations
 
-import copy
 import itertools
 import json
 from pathlib import Path
@@ -10,32 +9,11 @@ from typing import Any
 
 import pytest
 
-import onethrone.checker.cluster_state
-import onethrone.checker.fault_effects
-import onethrone.checker.forgetting.judge
-import onethrone.checker.intervals
-import onethrone.checker.majority
-import onethrone.checker.promises.availability
-import onethrone.checker.promises.convergence
-import onethrone.checker.promises.durability
-import onethrone.checker.promises.epochs
-import onethrone.checker.promises.evidence
-import onethrone.checker.promises.leader_history
-import onethrone.checker.promises.no_crash
-import onethrone.checker.promises.stepping_down
-import onethrone.checker.promises.stored
-import onethrone.checker.promises.unique_leader
-import onethrone.checker.promises.votes
-import onethrone.checker.read_log
 from onethrone.checker import catalog
-from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.group_results import combine
-from onethrone.checker.history import HistoryError, read
-from onethrone.checker.inconclusive import find_horizon
-from onethrone.checker.intervals import FOREVER
 from onethrone.checker.results import VIOLATIONS_MAX, Valid
-from onethrone.checker.verdict import Verdict, build_verdict, check
+from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import Story, cut, good
 
 HISTORIES = Path(__file__).parent.parent / "histories"
@@ -108,7 +86,7 @@ def test_lines_taken_out_make_the_verdict_unknown_at_best(tmp_path: Path) -> Non
     verdict = check(path)
     assert verdict.valid == "unknown"
     assert "2 lines are missing from the history" in verdict.reasons
-    assert any("whose creates may be in the missing lines" in reason for reason in verdict.reasons)
+    assert ("events-missing", "durability") in [(reason.code, reason.promise) for reason in verdict.unknown]
 
 
 def test_a_shown_violation_stands_although_events_are_missing(tmp_path: Path) -> None:
@@ -137,7 +115,7 @@ def test_silence_accuses_no_server_whose_host_could_not_reach_the_others(tmp_pat
     verdict = nobody_leads(hindered=HINDERED)
     assert verdict.valid == "unknown"
     assert HINDERED["n1"] in verdict.reasons
-    assert any(f"not counted as a violation, because {HINDERED['n1']}" in reason for reason in verdict.reasons)
+    assert ("hindered", "convergence") in [(reason.code, reason.promise) for reason in verdict.unknown]
     assert nobody_leads(hindered={"n9": "it is not one of the servers"}).broken == ["convergence"]
     left_out = nobody_leads(impossible_faults={"clock": "it is static"})
     assert (left_out.untestable.faults, left_out.broken) == ({"clock": "it is static"}, ["convergence"])
@@ -221,7 +199,7 @@ def test_a_lost_value_names_the_op_that_acknowledged_it(tmp_path: Path) -> None:
 
 def test_a_time_within_the_error_bounds_of_the_bound_does_not_accuse(tmp_path: Path) -> None:
     """n3 steps down 1.93 s after the cut is sure, 0.23 s beyond its bound: with 0.25 s of error nobody can say so."""
-    for error, valid in ((None, False), (250_000_000, True)):
+    for error, valid in ((None, False), (250_000_000, "unknown")):
         story = good()
         story.drop("state", 2.3, "n3")
         story.state("n3", at=3.95)
@@ -240,107 +218,6 @@ def test_a_paused_leader_steps_down_from_its_resume_on(tmp_path: Path) -> None:
     story.state("n3", at=3.9)
     verdict = story.check(tmp_path)
     assert verdict.valid is True, verdict.summary
-
-
-def nothing(*_: Any, **__: Any) -> None:
-    return None
-
-
-RULES: dict[str, tuple[Any, str, Any]] = {
-    "bad-two-leaders-in-one-epoch": (onethrone.checker.promises.unique_leader.UniqueLeader, "_establish", nothing),
-    "bad-established-twice-in-one-epoch": (
-        onethrone.checker.promises.unique_leader.UniqueLeader,
-        "_establish",
-        nothing,
-    ),
-    "bad-majority-without-a-leader": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
-    "bad-majority-without-a-leader-while-a-fault-waits": (
-        onethrone.checker.promises.convergence.Convergence,
-        "_judge",
-        nothing,
-    ),
-    "bad-one-server-never-joins": (
-        onethrone.checker.intervals.RoleIntervals,
-        "may_have_converged",
-        lambda _, members, since, until, exempt: [(since, 0, FOREVER, None)],
-    ),
-    "bad-throne-empties-without-a-fault": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
-    "bad-leader-without-quorum-stays": (
-        onethrone.checker.cluster_state.ClusterState,
-        "may_have_quorum",
-        lambda *_: True,
-    ),
-    "bad-leader-refuses-every-write": (onethrone.checker.promises.availability.Availability, "_judge", nothing),
-    "bad-deaf-leader-stays": (
-        onethrone.checker.fault_effects.Effects,
-        "cut_links",
-        lambda *_, **__: ([0] * 3, [0] * 3),
-    ),
-    "bad-leader-of-paused-followers-stays": (onethrone.checker.fault_effects.Effects, "paused", lambda *_: 0),
-    "bad-accepted-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
-    "bad-current-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
-    "bad-epoch-on-the-disk-forgotten-in-a-restart": (
-        onethrone.checker.promises.epochs.Epochs,
-        "_load_from_disk",
-        nothing,
-    ),
-    "bad-vote-vanished-within-its-epoch": (onethrone.checker.promises.votes, "may_succeed", lambda *_: True),
-    "bad-epoch-not-on-the-disk-after-a-kill": (
-        onethrone.checker.promises.stored.StoredState,
-        "_add_violation",
-        nothing,
-    ),
-    "bad-acknowledged-value-lost": (
-        onethrone.checker.promises.durability.ValueTable,
-        "committed_outside",
-        lambda *_: iter(()),
-    ),
-    "bad-value-lost-although-the-wiped-followers-leader-stayed": (
-        onethrone.checker.forgetting.judge.GroupJudge,
-        "causes_of_miss",
-        lambda judge, *_: judge._forgettings,
-    ),
-    "bad-no-leader-beside-a-skewed-clock": (onethrone.checker.majority.VoterSet, "_find_connected", lambda *_: 0),
-    "bad-value-once-read-lost": (onethrone.checker.promises.durability.ClientRecord, "_read", nothing),
-    "bad-value-from-nowhere": (onethrone.checker.promises.durability.ClientRecord, "_phantom", nothing),
-    "bad-stale-read-from-a-deposed-leader": (onethrone.checker.read_log.ReadLog, "_add_stale", nothing),
-    "bad-leader-behind-its-quorum": (onethrone.checker.promises.leader_history, "_pair", nothing),
-    "bad-votes-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-newleader-acks-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-quorum-of-half": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-follower-panics": (onethrone.checker.promises.no_crash.ExitRecord, "_feed_stop", nothing),
-    "bad-evidence-never-shown": (onethrone.checker.promises.evidence.Evidence, "_end", nothing),
-}
-
-
-@pytest.mark.parametrize("name", RULES)
-def test_a_rule_taken_out_is_missed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert check(HISTORIES / f"{name}.jsonl").valid is False
-    monkeypatch.setattr(*RULES[name])
-    assert check(HISTORIES / f"{name}.jsonl").valid is not False
-
-
-def test_every_bad_history_has_a_rule_to_take_out() -> None:
-    without = {"bad-current-epoch-above-accepted"}  # a comparison inside `feed`, not a rule with a name
-    assert {path.stem for path in HISTORIES.glob("bad-*.jsonl")} == RULES.keys() | without
-
-
-@pytest.mark.parametrize("together", [5, 10_000])
-@pytest.mark.parametrize("name", ["good-bounds-set-by-the-run", *sorted(RULES)])
-def test_the_verdict_does_not_depend_on_how_many_ops_come_at_a_time(
-    name: str, together: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("onethrone.checker.dispatch.BATCH_OPS", together)
-    path = HISTORIES / f"{name}.jsonl"
-    verdicts = []
-    for at_a_time in (1, 3, 7, 1000):
-        history = read(path)
-        ops = list(history)
-        dispatcher = Dispatcher(find_horizon(history))
-        for begin in range(0, len(ops), at_a_time):
-            dispatcher.feed(copy.deepcopy(ops[begin : begin + at_a_time]))
-        verdicts.append(build_verdict(dispatcher, history, history).to_dict())
-    assert all(verdict == verdicts[0] for verdict in verdicts)
 
 
 def test_an_ack_that_nobody_can_read_is_not_held_against_a_leader(tmp_path: Path) -> None:
@@ -382,18 +259,6 @@ def test_who_was_elected_by_too_few_shows_no_evidence_even_if_it_was_never_estab
         (folder := tmp_path / str(len(votes))).mkdir()
         (result,) = [r for r in story.check(folder).results if r.name == "evidence"]
         assert result.valid is valid
-
-
-@pytest.mark.parametrize("client_first", [True, False])
-def test_of_two_ops_that_make_no_sense_the_first_is_named(client_first: bool, tmp_path: Path) -> None:
-    story = good()
-    one, other = (3.5, 3.6) if client_first else (3.6, 3.5)
-    story.add(3, "ok", "read", "nonsense", at=one, server="n1")
-    story.add("n1", "info", "state", {"role": "nonsense"}, at=other)
-    first = next(op.index for op in story.ops if op.time == 3_500_000_000)
-    with pytest.raises(HistoryError) as caught:
-        story.check(tmp_path)
-    assert caught.value.line == first + 1
 
 
 def test_a_single_server_that_leads_from_its_first_report_on_has_converged(tmp_path: Path) -> None:

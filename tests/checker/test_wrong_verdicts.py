@@ -99,7 +99,7 @@ def test_missing_events_accuse_nobody_whether_or_not_the_run_was_complete(
     story.end(at=6.1, complete=complete, streams=streams)
     verdict = story.check(tmp_path)
     assert verdict.valid == "unknown"
-    assert {r.name for r in verdict.results if any("not counted as a violation" in why for why in r.reasons)} == {
+    assert {r.name for r in verdict.results if any(why.code == "events-missing" for why in r.unknown)} == {
         "convergence",
         "stepping-down",
     }
@@ -330,7 +330,7 @@ def test_a_recovery_phase_is_demonstrated_only_after_its_faults_hold(storm: Any,
     story.follow("n1", "n3", 1, at=7.01)
     story.phase("end", at=8.0)
     if begin is not None:
-        value = {"fault": "p", "step": "start", "effects": cut("n1", "n2 n3")}
+        value = {"fault": "p", "step": "start", "effects": cut("n1", "n2 n3"), "evidence": {"n1": {}}}
         story.add("nemesis", "invoke", "partition", value, at=begin)
         story.add("nemesis", "ok", "partition", value, at=begin + 0.02)
         value = value | {"step": "stop"}

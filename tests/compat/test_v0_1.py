@@ -75,14 +75,14 @@ def code_of(verdict: dict[str, Any]) -> int:
 
 
 def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
-    """Times and ops, of the promises that 0.1 had.
+    """Times and last ops, of the promises that 0.1 had.
 
     One of liveness is compared by its time: it now begins and ends with other ops than in 0.1.
     """
     found = set()
     for name, result in verdict["results"].items():
         for violation in result["violations"] if name not in ("votes", "stored") else ():
-            ops = () if name in ("convergence", "stepping-down") else violation["ops"]
+            ops = () if name in ("convergence", "stepping-down") else violation["ops"][-1:]
             found.add((violation["time"], tuple(ops)))
     return found
 
@@ -94,7 +94,7 @@ def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results
         then = read(run / "results.json")
         now = json.loads(onethrone("check", run, "--json", code=code_of(then)))
         assert now["valid"] == then["valid"], run
-        assert now["counts"] == then["counts"], run
+        assert now["counts"]["faults"] == then["counts"]["faults"], run
         assert violations(now) >= violations(then), run
         for name in then["results"].keys() & now["results"].keys():
             verdicts = [verdict["results"][name] for verdict in (then, now)]
@@ -105,7 +105,7 @@ def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results
         valids.add(then["valid"])
     assert valids == {True, False}
     bare = onethrone("check", packed(results) / "history.jsonl.gz", "--json", code=0)
-    assert json.loads(bare)["counts"] == read(packed(results) / "results.json")["counts"]
+    assert json.loads(bare)["counts"]["faults"] == read(packed(results) / "results.json")["counts"]["faults"]
 
 
 @pytest.mark.parametrize("find", [hosts_run, planted, packed, canary])

@@ -158,8 +158,8 @@ def tries_both_releases(result: CommandResult, run: Run) -> None:
 def explains_its_logs(result: CommandResult, run: Run) -> None:
     """Whatever wrote the logs, these patterns find what they find, and the result has every server that ran."""
     first, *ops = read(run.folder)
-    spares = {host for host, entry in first.value["ensemble"].items() if entry.get("role") == "spare"}
-    idle = spares - {op.process for op in ops if op.f == "started"}
+    others = {host for host, entry in first.value["ensemble"].items() if entry.get("role") in ("spare", "service")}
+    idle = others - {op.process for op in ops if op.f == "started"}
     assert set(result.expect(0, 2).json["servers"]) == set(first.value["ensemble"]) - idle
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import fault_effects
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.harness.simulator.fault_models import fault_models
 from onethrone.nemesis.faults import (
     BACKENDS,
@@ -178,7 +178,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
 def test_every_kind_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
     check_actions()
     assert {kind.simulation for kind in KINDS.values()} <= {"", *fault_models()}
-    assert set(EFFECTS) == {*fault_effects.ON_HOSTS, *fault_effects.ON_LINKS, "names"} - {"name"}
+    assert set(EFFECTS) == {*ON_HOSTS, *ON_LINKS} - {"name"}
 
 
 def test_the_tables_in_the_docs_are_what_the_code_says() -> None:

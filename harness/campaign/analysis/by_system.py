@@ -28,6 +28,7 @@ from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
+from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
@@ -136,7 +137,9 @@ class SystemResult(NamedTuple):
     growth: Growth | None = None
     """Of its coverage on hosts; None if no pair was counted."""
     lacks_failover: bool = False
-    """Whether it would be valid, but none of the system's runs judged a failover, at any speed."""
+    """Whether it is valid, but none of the system's runs judged a failover, at any speed."""
+    is_unearned: bool = False
+    """Whether it is unknown only because all those runs lack a failover, or a change of members, that was due."""
 
     @property
     def rate(self) -> Rate:
@@ -297,20 +300,24 @@ def results(
         untestable = totals.untestable.get(target, Untestable())
         growth = totals.pairs[target].growth()
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup, growth))
-    rows = [_with_failovers(plan, row, rows) for row in rows]
+    rows = [_earned(plan, row, rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 
 
-def _with_failovers(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
+def _earned(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
     """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
     twins = [other.counts for other in rows if other.name == row.name]
+    if row.word == "valid" and row.counts.without_change and not any(runs.with_change for runs in twins):
+        return row._replace(
+            word="unknown", outcome=f"In all runs of {row.name}, {NO_CHANGE.message}.", is_unearned=True
+        )
     if row.word != "valid" or not row.counts.valid or any(runs.valid > runs.without_failover for runs in twins):
         return row
     why = next(filter(None, (runs.why_no_failover for runs in twins)), "")
     fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]
     if why or any(plan.fault_sets.get(name) == () for name in fault_sets):
         outcome = f"In all runs of {row.name}, {why or 'no failover was judged; give the campaign more time'}."
-        return row._replace(word="unknown", outcome=outcome, lacks_failover=True)
+        return row._replace(word="unknown", outcome=outcome, is_unearned=True)
     return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
 
 

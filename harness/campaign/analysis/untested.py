@@ -109,7 +109,7 @@ def _of_system(
     fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
     planned = totals.kinds.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
-    yield from (("promise", name, why) for name, why in untestable.promises.items())
+    yield from (("promise", name, why) for name, why in untestable.claimable.items())
     if tested := _tested(rows, verdict):
         for name in catalog.promises_of(catalog.election_of(tested)):
             if name not in tested and name not in untestable.promises:

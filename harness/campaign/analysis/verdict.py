@@ -135,7 +135,7 @@ def _doubts(plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult],
             yield f"{_runs_of(system, unknown)} {'is' if unknown == 1 else 'are'} unknown{harness}"
     for name in totals.confirmations.open:
         yield f"the fast run {name} broke a promise, and has yet to be repeated at your own settings"
-    unearned = (system.outcome for system in systems if system.lacks_failover and system.word == "unknown")
+    unearned = (system.outcome for system in systems if system.is_unearned)
     yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
     yield from _canary_doubts(plan, totals, canary_missed)
     yield from _target_doubts(plan, totals, by_system.expecting(plan))

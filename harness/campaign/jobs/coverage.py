@@ -3,7 +3,7 @@
 The history is read in order of time, into its timeline and the checker's account of time. These are counted:
 
 *   `faults`      kind -> its target ("leader", "follower", ...) -> how often it was verified;
-*   `refused`     kind -> how often it did not take effect, or was not verified;
+*   `refused`     kind -> how often it did not take effect, met nothing, or was not verified;
 *   `victims`     kind -> the state of a server when the fault took effect (`nemesis.pairs`) -> how often;
 *   `partitions`  shape -> the links that remained, and the leader's side -> how often;
 *   `states`      an abstract state of the whole ensemble -> how often it was entered.
@@ -14,7 +14,7 @@ epochs lag behind the highest (0, 1, or 2 and more), and the remaining links:
     1 leading broadcast, 2 following broadcast, 1 LOOKING -1, 1 down | clean 4+1
 
 An *election* is an interval in which there was a healthy majority and no leader, by the account of time
-(`checker.time_account`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
+(`checker.account`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
 "kill over" (it ended), or "start". Durations go into 20 bins per decade, so a whole campaign needs a few hundred
 numbers, and quantiles are accurate to 6 %.
 
@@ -32,22 +32,28 @@ Example: `read_history(path)` of a run in which the leader was killed once:
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Collection, Iterable
+from functools import lru_cache
 from itertools import islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker import account
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.history import Op, read
-from onethrone.checker.time_account import TimeAccount
+from onethrone.checker.facts.conditions import Conditions, conditions
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.loading import load_readable
+from onethrone.checker.facts.table import Table as FactTable
+from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.schema import State
 from onethrone.harness.campaign.jobs.states_at_faults import CandidateStates, ServerStates
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.harness.report.changes.takeovers import takeovers_of
-from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import pairs, storm
 from onethrone.nemesis.faults import KINDS
@@ -154,7 +160,7 @@ class Coverage(msgspec.Struct):
 
     def record_fault(self, fault: InjectedFault, victims: Iterable[str], side: str = "") -> None:
         """Count a fault, with the states of its victims and the leader's side of its partition."""
-        if fault.outcome == "verified":
+        if fault.outcome == "verified" and not fault.met_nothing:
             target = fault.aimed_at or LINKS
             _count_in(self.faults, fault.kind, target if target in (*TARGETS, LINKS) else SUBSTITUTE)
             for state in victims:
@@ -187,17 +193,18 @@ class Coverage(msgspec.Struct):
 
 
 def read_history(path: Path) -> Coverage:
-    """The coverage of a history file, or of a run's folder.  Raises HistoryError, InvalidValue."""
+    """The coverage of a history file, or of a run's folder.  Raises HistoryError."""
     history = read(path)
     has_lease = Timeline.of(islice(history, 1)).lease is not None
     return of_lease(Timeline.of(history)) if has_lease else of(of_measured_group(history))
 
 
 def of(ops: Iterable[Op]) -> Coverage:
-    """The coverage of a run whose servers elect a leader among themselves.  Raises InvalidValue."""
-    reader = _CoverageReader()
-    for op, account in replay_account(ops, skip_malformed=True):  # the checkers report malformed ops
-        reader.feed(op, account)
+    """The coverage of a run whose servers elect a leader among themselves."""
+    events = [op for op in ops if not isinstance(op.process, int)]
+    reader = _CoverageReader(load_readable(events))
+    for op in ordered(events):
+        reader.feed(op)
     return reader.finish()
 
 
@@ -216,45 +223,49 @@ def of_lease(timeline: Timeline) -> Coverage:
 class _CoverageReader:
     """One pass over one history."""
 
-    def __init__(self) -> None:
+    def __init__(self, table: FactTable) -> None:
+        self._table = table
         self._coverage = Coverage()
         self._timeline = Timeline()
         self._sides: dict[str, str] = {}
         """Partition -> the leader's side when it was requested."""
-        self._after = self._verified = "start"
-        self._electing = False
-        self._election_after = ""
-        """The action of the nemesis after which the last election began."""
+        self._verified = "start"
+        self._actions = [(-FOREVER, "start")]
+        """From each time on, in ns, the last action of the nemesis."""
         self._state = ""
-        self._links: tuple[int, str] = (-1, "")
 
-    def feed(self, op: Op, account: TimeAccount) -> None:
-        cluster = account.cluster
+    def feed(self, op: Op) -> None:
+        now = conditions(self._table, "recorded").at(op.time)
         for event in self._timeline.feed(op):
             if isinstance(event, FaultStep) and event.step != "arm":  # an armed fault only waits for its event
-                self._on_step(event, op.value.get("grudge"), cluster)
-        if op.process == "nemesis" or op.f in ("state", "started", "stopped"):
-            self._count_election(account)
-            if (state := self._abstract(cluster)) != self._state:
-                self._state = state
-                self._coverage.enter(state)
+                self._on_step(event, op, now.voters)
+        is_change = op.process == "nemesis" or op.f in ("state", "started", "stopped")
+        if is_change and (state := self._abstract(now, op.time)) != self._state:
+            self._state = state
+            self._coverage.enter(state)
 
     def finish(self) -> Coverage:
+        for since, until in account.elections(self._table):
+            # A majority that was broken up before it had a leader says nothing about election times.
+            if until in account.led(self._table) and until in account.apart(self._table):
+                _, action = self._actions[bisect_right(self._actions, since, key=itemgetter(0)) - 1]
+                self._coverage.record_election((until - since) / 1e6, action, since / 1e9)
         states = ServerStates(self._timeline)
         for fault in self._timeline.faults.values():
             self._coverage.record_fault(fault, states.met_by(fault), self._sides.get(fault.id, ""))
         self._coverage.epochs = len(self._timeline.leaderships)
         return self._coverage
 
-    def _on_step(self, event: FaultStep, grudge: object, cluster: ClusterState) -> None:
+    def _on_step(self, event: FaultStep, op: Op, voters: Collection[str]) -> None:
         fault, step, outcome = event
         # From its `invoke` on: a killed server may report its end before the kill is verified.
-        self._after = self._verified if outcome == "fail" else fault.kind if step != "stop" else f"{fault.kind} over"
+        action = self._verified if outcome == "fail" else fault.kind if step != "stop" else f"{fault.kind} over"
+        self._actions.append((op.time, action))
         if outcome == "ok":
-            self._verified = self._after
-        if (step, outcome) == ("start", "invoke") and isinstance(grudge, dict):
+            self._verified = action
+        if (step, outcome) == ("start", "invoke") and isinstance(grudge := op.value.get("grudge"), dict):
             drops = {(a, b) for a, others in grudge.items() for b in others}
-            self._sides[fault.id] = f"{links(cluster.voters, drops)}, {self._side(cluster.voters, drops)}"
+            self._sides[fault.id] = f"{links(voters, drops)}, {self._side(voters, drops)}"
 
     def _side(self, voters: Collection[str], drops: set[tuple[str, str]]) -> str:
         """Where the leader is when these links are cut."""
@@ -268,40 +279,28 @@ class _CoverageReader:
             return "the leader alone"
         return f"the leader with {'a' if self._timeline.is_quorum(near) else 'no'} quorum"
 
-    def _abstract(self, cluster: ClusterState) -> str:
-        if self._links[0] != cluster.revision:
-            drops = {(atom[1], atom[2]) for atom in cluster.sure if atom[0] == "drops"}
-            self._links = (cluster.revision, links(cluster.voters, drops))
-        epochs = {
-            host: state.epoch if state.epoch is not None else state.accepted_epoch or 0
-            for host, state in cluster.states.items()
-            if state is not None
-        }
+    def _abstract(self, now: Conditions, time: int) -> str:
+        hosts, absent = self._table.run.ensemble, now.hosts("absent")
+        reports = {host: self._table.report_at(host, time) for host in hosts if host not in absent}
+        states: dict[str, State] = {host: op.value for host, op in reports.items() if op and op.f == "state"}
+        epochs = {host: one.epoch if one.epoch is not None else one.accepted_epoch or 0 for host, one in states.items()}
         highest = max(epochs.values(), default=0)
         counts: Counts = {}
-        for host in cluster.running:
+        for host in hosts:
             behind = min(2, highest - epochs[host]) if host in epochs else 0
-            label = f"{_describe_server(cluster, host)}{f' -{behind}' if behind > 0 else ''}"
+            label = f"{_describe_server(now, host, states.get(host))}{f' -{behind}' if behind > 0 else ''}"
             counts[label] = counts.get(label, 0) + 1
-        return f"{', '.join(f'{n} {label}' for label, n in sorted(counts.items()))} | {self._links[1]}"
-
-    def _count_election(self, account: TimeAccount) -> None:
-        if account.elections:
-            since, until, elected = account.elections.pop()
-            # A majority that was broken up before it had a leader says nothing about election times.
-            if elected and until <= account.cluster.fault_state.shutdown_at:
-                self._coverage.record_election((until - since) / 1e6, self._election_after, since / 1e9)
-        if account.electing_since is not None and not self._electing:
-            self._election_after = self._after
-        self._electing = account.electing_since is not None
+        return f"{', '.join(f'{n} {label}' for label, n in sorted(counts.items()))} | {_links_of(now)}"
 
 
-def _describe_server(cluster: ClusterState, host: str) -> str:
-    state = cluster.states[host]
-    if cluster.running[host] is False:
-        return "down"
-    if ("paused", host) in cluster.possible:
-        return "paused"
+@lru_cache(maxsize=1)
+def _links_of(now: Conditions) -> str:
+    return links(now.voters, {(fact.host, fact.peer) for fact in now.facts if fact.kind == "drops"})
+
+
+def _describe_server(now: Conditions, host: str, state: State | None) -> str:
+    if host in now.stopped:
+        return "down" if host in now.hosts("stopped") else "paused"
     if state is None:
         return "starting"
     if state.role == "LOOKING":

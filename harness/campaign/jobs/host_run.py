@@ -20,9 +20,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.fast_runs import UNCONFIRMED
 from onethrone.checker.history import HistoryError
-from onethrone.checker.results import Reason, format_duration
+from onethrone.checker.results import UNCONFIRMED, Reason, format_duration
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage

@@ -30,6 +30,7 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import DATA_FAULT, Valid
 from onethrone.checker.summary import LongestTimes
+from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
@@ -201,6 +202,9 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """The valid runs that judged no failover.  Version 0.4.0 lacks it."""
     why_no_failover: str = ""
     """The reason of one of those that is unknown by itself (`Verdict.valid_among_many`)."""
+    with_change: RunsOfJob = 0
+    without_change: RunsOfJob = 0
+    """The runs in which a change of members took effect, and those that asked for changes in vain."""
 
     @property
     def runs(self) -> int:
@@ -235,6 +239,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.unconfirmed += other.unconfirmed
         self.misses += other.misses
         self.kept_unsynced += other.kept_unsynced
+        self.with_change += other.with_change
+        self.without_change += other.without_change
         self.without_failover += other.without_failover
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
@@ -284,8 +290,11 @@ class JobOutcome(Tally):
         self.name_outages = {name_cause(outage): 1 for outage in verdict.name_outages[:1]}
         held = [result.name for result in verdict.results if result.status == "valid"]
         self.checked = dict.fromkeys(held if self.valid or self.invalid else (), 1)
+        self.with_change = int(bool(verdict.counts.get("changes", {}).get("decided")))
+        self.without_change = int(NO_CHANGE in verdict.unknown)
         if self.valid and not verdict.failovers:
-            self.without_failover, self.why_no_failover = 1, next(iter(verdict.reasons), "")
+            reasons = (reason.message for reason in verdict.unknown if reason != NO_CHANGE)
+            self.without_failover, self.why_no_failover = 1, next(reasons, "")
 
     def failed(self, failure: Failure) -> None:
         key = failure.signature.key

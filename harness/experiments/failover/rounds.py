@@ -7,7 +7,7 @@ A round lasts from the start of one fault to that of the next.  Two durations ar
     writes    || || | || |                           | || || | || | || | || ||    || | ||     without writes: c
                           |<----------- c ---------->|
 
-*   *Without a leader* is the longest such time in the account of time (`checker.time_account`).  It ends when a quorum
+*   *Without a leader* is the longest such time in the account of time (`checker.account`).  It ends when a quorum
     follows a leader.  Where the fault itself takes the leader or its quorum, it begins when the first host began the
     fault.  A round in which the leader was not lost has 0.
 *   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
@@ -49,8 +49,8 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from onethrone.checker import account
 from onethrone.checker.history import HistoryError, Op, ordered, read
-from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.results import seconds
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import check
@@ -59,7 +59,7 @@ from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.takeovers import takeovers_of
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.timeline.connectivity import connectivity
+from onethrone.harness.report.timeline.connectivity import table_of
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis.kinds.members import ReplaceMember
 
@@ -144,6 +144,7 @@ class _RoundsReader(ABC):
     def __init__(self, name: str, ops: Sequence[Op]) -> None:
         self._name, self._ops = name, ops
         self.timeline = Timeline.of(ops)
+        self._table = table_of(ops, self.timeline)
         self.harmless_ns = 0
         """A host that was late by less than this does not spoil a round."""
 
@@ -197,8 +198,7 @@ class _ServerRounds(_RoundsReader):
     def __init__(self, name: str, ops: Sequence[Op], writes: list[int]) -> None:
         super().__init__(name, ops)
         self._writes = writes
-        _, self._account = connectivity(ops, self.timeline)
-        self._changes = [change.plain() for change in elections_of(self.timeline, self._account) if change.old_leader]
+        self._changes = [change.plain() for change in elections_of(self.timeline, self._table) if change.old_leader]
 
     def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
         faults = [fault for fault in self.timeline.faults.values() if fault.requested is not None]
@@ -212,13 +212,13 @@ class _ServerRounds(_RoundsReader):
     def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
         start_ns, longest_ns, open_ns = fault.took_effect, 0, 0
         is_gradual = fault.kind == ReplaceMember.name  # its start is a whole procedure
-        for since, until in self._account.outages:
+        for since, until in account.outages(self._table):
             began = start_ns if since <= (fault.started or fault.since) and not is_gradual else since
             if fault.since < until <= end_ns:
                 longest_ns = max(longest_ns, until - began)
             elif since < end_ns < until:
                 open_ns = end_ns - began
-        is_late = max(open_ns, longest_ns) > bound_ns(self._account.cluster.run)
+        is_late = max(open_ns, longest_ns) > self._table.run.convergence_ns
         if open_ns and not is_late:  # on a busy machine, the next fault may come too early
             return round_
         first = bisect.bisect_left(self._writes, start_ns)
@@ -257,7 +257,7 @@ class _LeaseRounds(_RoundsReader):
         hit = set(fault.targets).difference(self.timeline.voters)  # a fault of the store makes nobody a rival
         rivals = [span for span, leadership in leaderships.spans() if hit and leadership.host not in hit]
         first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)
-        gaps = [(max(since, start_ns), until) for since, until in leaderships.gaps(end_ns)]
+        gaps = [(max(since, start_ns), until) for since, until in leaderships.gaps(self._table, end_ns)]
         if first_ns is not None and first_ns < start_ns:
             return replace(round_, outcome="contested")
         longest_ns = max([0, *(until - since for since, until in gaps)])

@@ -108,7 +108,9 @@ def began(ops: Sequence[Op]) -> bool:
 
 def last_members(ops: Sequence[Op]) -> list[str]:
     """The hosts that were members at the start or were added, unless they may have been removed since."""
-    is_member = {host: entry.get("role") != "spare" for host, entry in ops[0].value["ensemble"].items()}
+    is_member = {
+        host: entry.get("role") not in ("spare", "service") for host, entry in ops[0].value["ensemble"].items()
+    }
     for op in ops:
         if op.f == "reconfigure" and op.type in ("ok", "info"):
             is_member[op.value["host"]] = op.type == "ok" and op.value["action"] != "remove"
@@ -229,7 +231,7 @@ def check_commands(ops: Sequence[Op], system: System) -> Iterator[Finding]:
             yield Finding("Commands", "ok", "restarts", "restart", f"{host} came back after it was killed")
     if request := fault_op(ops, STEP_DOWN, "start"):
         yield _check_step_down(ops, request)
-    if any(op.f == "stored" for op in ops) or any(system.server(host).state_files for host in ops[0].value["ensemble"]):
+    if any(op.f == "stored" for op in ops) or any(system.server(host).state_files for host in last_members(ops)):
         yield _check_stored(ops, system.profile().words.epoch)
     yield from _check_changes(ops)
 

@@ -21,12 +21,16 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     stopped = typed(as_dict(op.value), Stopped)
     output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
     quotes = [f'"{truncate(" ".join(line.split()), QUOTE_MAX)}"' for line in output]
-    role = next((state.role for state in reversed([*group.between(host, 0, op.time)]) if state.is_report), "")
+    before = [state for state in group.between(host, 0, op.time) if state.time < op.time or state.is_report]
+    role = before[-1].role if before else ""
     doing = {"LEADING": " while it led", "FOLLOWING": " while it followed"}.get(role, "")
     ending = f": {quotes[0]}" if quotes else ", without a word"
-    lines = [StoryLine(op.time, f"{host} {stopped.describe()}{doing}{ending}", op.index, host)]
+    who = host if op.f == "stopped" else f"a child of {host}'s server"
+    lines = [StoryLine(op.time, f"{who} {stopped.describe()}{doing}{ending}", op.index, host)]
     if quotes[1:]:
         lines.append(StoryLine(op.time, f"{host}'s last lines include {' and '.join(quotes[1:])}", op.index, host))
     lines += [line for line in surroundings.around(group, violation, proof).lines if line and line.op != op.index]
-    why = f"{host} {stopped.describe()}, although nothing had killed it or touched its disk"
+    why = f"{who} {stopped.describe()}, although nothing had killed it or broken its disk"
+    if violation.code == "cannot-start":
+        why = f"{host} exited each time that it was started, even after all faults had ended"
     return Diagnosis(why, lines, (op.time, op.time))

@@ -23,9 +23,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Literal, NamedTuple
 
-from onethrone.checker.fault_effects import SLOWING
+from onethrone.checker.facts.fact import SLOWING
 from onethrone.checker.history import Op, ordered
-from onethrone.checker.promises.votes import granted_twice, may_succeed
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.common.leaders import Leadership
@@ -42,7 +41,7 @@ FOREVER = 1 << 62
 _HARD = ("down", "asked", "paused", "drops")
 _SOFT = ("disk", "cpu", "degraded", "clock")
 _STRENGTH = {effect: -position for position, effect in enumerate(_HARD + _SOFT)}
-"""The effects of faults (`checker.fault_effects`).  A fault that lists none has only `asked` its servers to act."""
+"""The effects of faults (`checker.facts.fact`).  A fault that lists none has only `asked` its servers to act."""
 _EFFECTS = {"killed": "down", "stopped": "down", "paused": "paused", "transferred": "asked", "removed": "asked"}
 """The effect behind each cause of a loss, other than lost links."""
 
@@ -74,7 +73,7 @@ class Regression(NamedTuple):
     def is_second_vote(self) -> bool:
         """Whether the server gave its vote to another server in the same epoch."""
         old, new = self.before.granted, self.after.granted
-        return self.what == "vote" and old is not None and new is not None and granted_twice(old, new)
+        return self.what == "vote" and old is not None and new is not None and new.contradicts(old)
 
 
 class Departure(NamedTuple):
@@ -405,5 +404,5 @@ def _regressions(states: Sequence[Transition]) -> Iterator[Regression]:
 
 def _is_less(value: int | Granted, old: int | Granted) -> bool:
     if isinstance(value, Granted) and isinstance(old, Granted):
-        return not may_succeed(old, value)
+        return not value.keeps(old)
     return isinstance(value, int) and isinstance(old, int) and value < old

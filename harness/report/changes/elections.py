@@ -7,17 +7,18 @@
                        loss      the first server       n2 has won      a quorum follows n2
                                  gives up on n1
 
-The loss and the end are those of the checker's time without a leader (`checker.time_account`), so the phases add up to
+The loss and the end are those of the checker's time without a leader (`checker.account`), so the phases add up to
 it.  `losses` finds the cause of a loss.  All times are nanoseconds of the run.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
 
-from onethrone.checker.time_account import TimeAccount
+from onethrone.checker import account
+from onethrone.checker.facts.table import Table
 from onethrone.harness.common.leaders import Leadership
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.common.transitions import Transition
@@ -64,14 +65,14 @@ class Election(LeaderChange, kw_only=True):
         return self.until - self.won if self.served else None
 
 
-def elections_of(timeline: Timeline, account: TimeAccount) -> list[Election]:
+def elections_of(timeline: Timeline, table: Table) -> list[Election]:
     """The elections of the timeline's group, in order.
 
     Args:
         timeline: The timeline of a whole run.
-        account: That group's closed account of time, with `record` set.
+        table: That group's table of facts.
     """
-    group = _Group(timeline, account)
+    group = _Group(timeline, table)
     leaderships = [
         leadership for leadership in timeline.leaderships_of(timeline.group) if leadership.since < group.shutdown
     ]
@@ -82,9 +83,9 @@ def elections_of(timeline: Timeline, account: TimeAccount) -> list[Election]:
 class _Group:
     """Times the elections of one group."""
 
-    def __init__(self, timeline: Timeline, account: TimeAccount) -> None:
+    def __init__(self, timeline: Timeline, table: Table) -> None:
         self._timeline = timeline
-        self._account = account
+        self._table = table
         self._losses = LossFinder(timeline, FaultIndex(timeline))
         self.shutdown = timeline.shutdown
 
@@ -120,14 +121,14 @@ class _Group:
             winner=new,
             noticed=noticed,
             served=served,
-            with_majority=self._with_majority(since, until),
+            with_majority=account.elections(self._table).within(since, until).spans,
         )
 
     def _ended_early(self, leadership: Leadership) -> bool:
         return leadership.until is not None and leadership.until < self.shutdown
 
     def _outage_at(self, time: int) -> tuple[int, int] | None:
-        outages = self._account.outages
+        outages = account.outages(self._table)
         count = bisect_right(outages, time, key=lambda outage: outage[0])
         return outages[count - 1] if count and time <= outages[count - 1][1] else None
 
@@ -139,16 +140,6 @@ class _Group:
         fell = min(self._timeline.until(winner), self.shutdown)
         return (until, True) if until < fell or until == winner.since else (fell, False)
 
-    def _with_majority(self, since: int, until: int) -> list[tuple[int, int]]:
-        parts = self._account.elections
-        first = bisect_right(parts, since, key=lambda part: part[1])
-        overlapping = parts[first : bisect_left(parts, until, key=lambda part: part[0])]
-        return [(max(start, since), min(end, until)) for start, end, _ in overlapping]
-
     def _starved(self, time: int) -> tuple[str, ...]:
-        cluster = self._account.cluster
-        starvation, since = cluster.fault_state.starvation, time - cluster.run.detection_ns
-        losses = {host: starvation.known_losses([host], since, time) for host in self._timeline.voters_at(time)}
-        return tuple(
-            host for host in losses if any(loss.since <= time and loss.until >= since for loss in losses[host])
-        )
+        since, voters = time - self._table.run.detection_ns, self._timeline.voters_at(time)
+        return tuple(host for host in voters if self._table.when("starved", of=host).sure.touches(since, time))

@@ -13,11 +13,11 @@ from operator import attrgetter
 from statistics import median
 from typing import NamedTuple
 
+from onethrone.checker import account
+from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import RunOp
-from onethrone.checker.time_account import TimeAccount
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.leaders import shared_epochs
 from onethrone.harness.common.timeline import Timeline
@@ -118,7 +118,7 @@ class ElectionView(NamedTuple):
 
 def election_view(
     timeline: Timeline,
-    account: TimeAccount,
+    table: Table,
     logs: ServerLogs,
     violations: Sequence[Violation] = (),
     rows_max: int = ROWS_MAX,
@@ -127,20 +127,20 @@ def election_view(
 
     Args:
         timeline: The timeline of a whole run.
-        account: That group's closed account of time, with `record` set.
+        table: That group's table of facts.
         logs: Where the quotes come from.
         violations: All violations of the run, in the order of their numbers.
         rows_max: Maximum number of rows.  A tenth as many stretches are explained.
     """
-    words, elections, stretches = timeline.words, elections_of(timeline, account), Stretches(timeline)
-    notable = most_notable(elections, bound_ns(account.cluster.run))
+    words, elections, stretches = timeline.words, elections_of(timeline, table), Stretches(timeline)
+    notable = most_notable(elections, table.run.convergence_ns)
     loss = notable.loss if notable else None
     story = election_story(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_STORY
     return ElectionView(
-        _table(elections, notable, account.cluster.run, timeline, logs, rows_max),
+        _table(elections, notable, table.run, timeline, logs, rows_max),
         [
             Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
-            for since, until, number in _long_stretches(account, violations, timeline.group, math.ceil(rows_max / 10))
+            for since, until, number in _long_stretches(table, violations, timeline.group, math.ceil(rows_max / 10))
         ],
         _chart(elections, words),
         story,
@@ -209,7 +209,7 @@ def _label(election: Election, words: Vocabulary) -> str:
 
 
 def _long_stretches(
-    account: TimeAccount, violations: Sequence[Violation], group: str | None, count_max: int
+    table: Table, violations: Sequence[Violation], group: str | None, count_max: int
 ) -> list[tuple[int, int, int | None]]:
     """Since and until when each lasted, and the number of its violation."""
     broken = [
@@ -218,8 +218,8 @@ def _long_stretches(
         if violation.promise == "convergence" and violation.group == group
         if violation.since is not None and violation.until is not None
     ][:count_max]
-    long_ns = min(LONG_NS, bound_ns(account.cluster.run))
-    longest = sorted(account.outages, key=lambda outage: outage[0] - outage[1])[:count_max]
+    long_ns = min(LONG_NS, table.run.convergence_ns)
+    longest = sorted(account.outages(table), key=lambda outage: outage[0] - outage[1])[:count_max]
     others = [
         (since, until, None)
         for since, until in longest

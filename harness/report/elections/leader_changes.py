@@ -15,7 +15,7 @@ from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.takeovers import lease_changes
 from onethrone.harness.report.elections.groups import group_of
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.timeline.connectivity import connectivity
+from onethrone.harness.report.timeline.connectivity import table_of
 
 
 def leader_changes(history: Iterable[Op]) -> list[LeaderChange]:
@@ -42,5 +42,4 @@ def _of_group(ops: list[Op], group: str | None) -> Sequence[LeaderChange]:
     timeline = Timeline.of(ops, group)
     if timeline.lease:
         return lease_changes(timeline)
-    _, account = connectivity(ops, timeline)
-    return elections_of(timeline, account)
+    return elections_of(timeline, table_of(ops, timeline))

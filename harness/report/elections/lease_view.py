@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from onethrone.checker.facts.table import Table
 from onethrone.checker.leases.excuses import EXCUSES
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Violation
@@ -61,7 +62,9 @@ class LeaseView(NamedTuple):
     advice: str = FENCE
 
 
-def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Sequence[Violation]) -> LeaseView | None:
+def lease_view(
+    record: RunRecord, table: Table, violations: Sequence[Violation], limits: Sequence[Violation]
+) -> LeaseView | None:
     """The view of a whole run; None if it has no lease.  `violations` are in the order of their numbers."""
     timeline = record.timeline
     if timeline.lease is None:
@@ -74,7 +77,7 @@ def lease_view(record: RunRecord, violations: Sequence[Violation], limits: Seque
     limit_rows = [LimitRow(limit, _excuse(limit), tell(record, limit)) for limit in longest]
     story = story_from(takeover_story(timeline, slowest[0]), record) if slowest else NO_STORY
     worst = max([*(violation for _, violation in overlaps), *limits], key=_length_ns, default=None)
-    gaps = timeline.lease_leaderships.gaps(min(timeline.shutdown, timeline.now))
+    gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),

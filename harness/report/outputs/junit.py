@@ -16,9 +16,8 @@ import re
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from onethrone.checker.damage import worst_first
+from onethrone.checker.damage import describe_causes, worst_first
 from onethrone.checker.results import Result, Valid, Violation
-from onethrone.checker.summary import describe_causes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import report_path, rerun_command
 from onethrone.harness.report.incident import incident_text

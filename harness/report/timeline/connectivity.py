@@ -1,6 +1,6 @@
 """Which servers run, which links work, and where the healthy majority is, at every instant, as the checker knows it.
 
-`harness.results.account` replays the history, and every change of the checker's `ClusterState` is recorded.  An
+They come from the checker's table of facts.  An
 *atom* is one effect of a fault: `("drops", "n1", "n2")` means that n1 receives nothing from n2.  Its level is 0 (not in
 force), 1 (possibly: its start or its end is not verified yet) or 2 (surely).
 
@@ -15,90 +15,80 @@ The columns for the page, in which a host is the number of its lane:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-import msgspec
-
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import HistoryError, Op
-from onethrone.checker.schema import EnsembleSettings, InvalidValue, RunOp
-from onethrone.checker.time_account import TimeAccount
+from onethrone.checker.facts.conditions import certain_majority
+from onethrone.checker.facts.fact import EFFECTS, Extent
+from onethrone.checker.facts.intervals import sweep
+from onethrone.checker.facts.loading import load_readable
+from onethrone.checker.facts.table import Table
+from onethrone.checker.history import Op
 from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.formatting import US
-from onethrone.harness.results.account import replay_account
 from onethrone.harness.results.groups import of_group
 
 CHANGES_MAX = 60_000
 """Maximum number of changes in the page."""
 
+Atom = tuple[str, ...]
 
-def connectivity(history: Iterable[Op], timeline: Timeline) -> tuple[dict[str, Any], TimeAccount]:
-    """The columns, and the checker's closed account of time; both for the timeline's group."""
-    changes = _Changes({host: lane for lane, host in enumerate(timeline.transitions)})
+
+def table_of(history: Iterable[Op], timeline: Timeline) -> Table:
+    """The table of the timeline's group."""
     group = timeline.group
-    ops = history if group is None else of_group(history, group, timeline.members.get(group, ()))
-    until: int | None = None
-    account, revision = TimeAccount(ClusterState(RunOp({}, EnsembleSettings()))), None
-    try:
-        for _, account in replay_account(ops):
-            cluster = account.cluster
-            if until is None and revision not in (None, cluster.revision):
-                changes.record(cluster)
-                until = cluster.now // US if changes.count > CHANGES_MAX else None
-            revision = cluster.revision
-    except (HistoryError, InvalidValue, msgspec.ValidationError):
-        # The verdict says what is wrong with such a history.  The columns end here.
-        if until is None:
-            until = account.cluster.now // US
-    account.close(account.cluster.now)
-    return changes.columns() | {"until": until}, account
+    return load_readable(history if group is None else of_group(history, group, timeline.members.get(group, ())))
 
 
-class _Changes:
-    """The changes of a cluster's state so far."""
+def connectivity(table: Table, timeline: Timeline) -> dict[str, Any]:
+    """The columns for the timeline's group, from its table."""
+    lanes = {host: lane for lane, host in enumerate(timeline.transitions)}
+    effects, ups, majorities = sorted(_levels(table)), sorted(_ups(table, lanes)), _majorities(table, lanes)
+    times = sorted(change[0] for changes in (effects, ups, majorities) for change in changes)
+    until = times[CHANGES_MAX] if len(times) > CHANGES_MAX else table.record.unreadable_at
+    if until is not None:
+        effects, ups = [one for one in effects if one[0] <= until], [one for one in ups if one[0] <= until]
+        majorities = [one for one in majorities if one[0] <= until]
+    atoms = {atom: number for number, atom in enumerate(dict.fromkeys(atom for _, atom, _ in effects))}
+    return {
+        "atoms": [[kind, *(lanes.get(name, name) for name in names)] for kind, *names in atoms],
+        "t": column(time // US for time, _, _ in effects),
+        "a": column(atoms[atom] for _, atom, _ in effects),
+        "l": column(level for _, _, level in effects),
+        "rt": column(time // US for time, _, _ in ups),
+        "rh": column(lane for _, lane, _ in ups),
+        "ru": column(is_up for _, _, is_up in ups),
+        "majority": [[time // US, members] for time, members in majorities],
+        "until": None if until is None else until // US,
+    }
 
-    def __init__(self, lane_of: dict[str, int]) -> None:
-        self._lane_of = lane_of
-        self._atoms: dict[tuple[str, ...], int] = {}
-        self._levels: dict[tuple[str, ...], int] = {}
-        self._running: dict[str, bool | None] = {}
-        self._effects: list[tuple[int, int, int]] = []
-        self._ups: list[tuple[int, int, int]] = []
-        self._majorities: list[tuple[int, list[int] | None]] = []
 
-    @property
-    def count(self) -> int:
-        return len(self._effects) + len(self._ups) + len(self._majorities)
+def _levels(table: Table) -> Iterator[tuple[int, Atom, int]]:
+    """Small effects are drawn too, and a wrong name is drawn as a bad link."""
+    extents: dict[Atom, list[Extent]] = {}
+    for fault in table.faults:
+        for (kind, host, peer, _), extent in fault.effects.items():
+            names = [fault.f] if kind == "unknown" else filter(None, [host, peer])
+            if kind in EFFECTS:
+                extents.setdefault(("degraded" if kind == "names" else kind, *names), []).append(extent)
+    for atom, own in extents.items():
+        extent = Extent.union(own)
+        levels = sweep({1: extent.may, 2: extent.recorded}, lambda reached: max(reached, default=0))
+        yield from ((since, atom, level) for since, _, level in list(levels)[1:])
 
-    def record(self, cluster: ClusterState) -> None:
-        at = cluster.now // US
-        levels = dict.fromkeys(cluster.possible, 1) | dict.fromkeys(cluster.sure | cluster.small, 2)
-        for atom in sorted(levels.keys() | self._levels.keys()):
-            level = levels.get(atom, 0)
-            if level != self._levels.get(atom, 0):
-                self._effects.append((at, self._atoms.setdefault(atom, len(self._atoms)), level))
-        self._levels = levels
-        for host, runs in cluster.running.items():
-            if host in self._lane_of and runs is not None and runs != self._running.get(host):
-                self._running[host] = runs
-                self._ups.append((at, self._lane_of[host], int(runs)))
-        majority = cluster.majority
-        members = (
-            None if majority is None else sorted(self._lane_of[host] for host in majority if host in self._lane_of)
-        )
-        if members != (self._majorities[-1][1] if self._majorities else None):
-            self._majorities.append((at, members))
 
-    def columns(self) -> dict[str, Any]:
-        return {
-            "atoms": [[kind, *(self._lane_of.get(name, name) for name in names)] for kind, *names in self._atoms],
-            "t": column(t for t, _, _ in self._effects),
-            "a": column(a for _, a, _ in self._effects),
-            "l": column(level for _, _, level in self._effects),
-            "rt": column(t for t, _, _ in self._ups),
-            "rh": column(h for _, h, _ in self._ups),
-            "ru": column(u for _, _, u in self._ups),
-            "majority": [[t, members] for t, members in self._majorities],
-        }
+def _ups(table: Table, lanes: dict[str, int]) -> Iterator[tuple[int, int, int]]:
+    for host, reports in table.by_host("state", "started", "stopped").items():
+        if reports and host in lanes:
+            runs = sweep({host: table.when("stopped", of=host).recorded}, lambda stopped: int(not stopped))
+            yield from (
+                (since, lanes[host], is_up) for since, _, is_up in runs.within(reports[0].time, table.last_time + 1)
+            )
+
+
+def _majorities(table: Table, lanes: dict[str, int]) -> list[tuple[int, list[int] | None]]:
+    members = certain_majority(table).map(
+        lambda one: sorted(lanes[host] for host in one.hosts if host in lanes) if one and not one.gray else None
+    )
+    return [(since, own) for since, _, own in members][1:]

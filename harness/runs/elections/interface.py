@@ -20,12 +20,15 @@ Example:
 
 from __future__ import annotations
 
+import threading
+from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.history import Op
 from onethrone.checker.schema import RunOp
+from onethrone.checker.watch import Watch
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -35,20 +38,36 @@ from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
 
 
-class Watch(Protocol):
-    """Decides when a wait of the schedule is over (docs/schedules.md, "Conditions").  Use it from one thread."""
+class RunWatch:
+    """Feeds a `Watch` with `run_op` and whatever the recorder writes after it.  Any thread may ask it about now."""
+
+    def __init__(self, watch: Watch, recorder: Recorder, run_op: Op) -> None:
+        self._watch = watch
+        self._recorder = recorder
+        self._lock = threading.RLock()
+        self._ops = deque([run_op])
+        recorder.listener = self._ops.append
 
     def catch_up(self) -> None:
         """Takes in the new ops."""
+        with self._lock:
+            self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
 
     def outcome(self) -> str:
         """Returns `CONVERGED` or `BOUND` if a wait is over now; otherwise ""."""
+        with self._lock:
+            self.catch_up()
+            return self._watch.outcome(self._recorder.now())
 
     def is_late(self) -> bool:
         """Returns whether a fast run has missed a fast bound, and has neither recovered nor missed the user's own."""
+        with self._lock:
+            self.catch_up()
+            return self._watch.is_late(self._recorder.now())
 
     def describe_bound(self) -> str:
         """Returns what is still wrong, for a wait that has just ended as `BOUND`."""
+        return self._watch.describe_bound()
 
 
 class ElectionRules(Protocol):
@@ -104,7 +123,7 @@ class ElectionRules(Protocol):
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
         """Returns why no fault could make this run valid, or "".  Call it just before the first fault."""
 
-    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> Watch:
+    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         """Returns a watch that listens to the recorder.  Call this right after recording `run_op`, the first op."""
 
     def leader_timeout_s(self, run: RunOp) -> float:

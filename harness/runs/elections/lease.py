@@ -8,19 +8,20 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.convergence_watch import PAST_BOUND, longest_clock_ns
 from onethrone.checker.history import Op
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.checker.leases.watch import TakeoverWatch
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.checker.verdict import check
+from onethrone.checker.watch import PAST_BOUND, longest_clock_ns
 from onethrone.harness.plan.generator import allowances_s
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.first_act import await_first_act
-from onethrone.harness.runs.elections.lease_watch import LeaseWatch
+from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
@@ -114,9 +115,8 @@ class LeaseRules:
         is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).unknown)
         return "the candidates seem to act together already" if is_unclear else ""
 
-    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> LeaseWatch:
-        run = msgspec.convert(run_op.value, RunOp)
-        return LeaseWatch(recorder, monitor, run, run.lease or self._lease)
+    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
+        return RunWatch(TakeoverWatch(monitor), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """The store elects its leader, an old lease runs out, and a candidate takes over."""

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from onethrone.checker.convergence_watch import PAST_BOUND, ConvergenceWatch, longest_clock_ns
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
+from onethrone.checker.watch import PAST_BOUND, ConvergenceWatch, longest_clock_ns
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
@@ -97,8 +97,8 @@ class ServerRules:
         """The servers have a leader by now, which is all that a run needs."""
         return ""
 
-    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> ServerWatch:
-        return ServerWatch(recorder, run_op, self._profile.timing.detect_s)
+    def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
+        return RunWatch(ConvergenceWatch(self._profile.timing.detect_s, REPORT_LAG_S), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         return (run.boot_ns + longest_clock_ns(run)) / 1e9
@@ -111,31 +111,6 @@ def _possible_changes(server: ServerSpec, spares: int) -> Changes:
     if (rules := server.membership) is None:
         return Changes()
     return Changes(spares, rules.same_host, rules.settle_s, rules.removes_leader or bool(server.step_down))
-
-
-class ServerWatch:
-    """Implements `Watch`, with a `ConvergenceWatch` over the op `run` and whatever the recorder writes after it."""
-
-    def __init__(self, recorder: Recorder, run_op: Op, detect_s: float) -> None:
-        self._recorder = recorder
-        self._watch = ConvergenceWatch(detect_s, REPORT_LAG_S)
-        self._ops = deque([run_op])
-        recorder.listener = self._ops.append
-
-    def catch_up(self) -> None:
-        self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
-        self._watch.catch_up(self._recorder.now())
-
-    def outcome(self) -> str:
-        self.catch_up()
-        return self._watch.outcome(self._recorder.now())
-
-    def is_late(self) -> bool:
-        self.catch_up()
-        return self._watch.is_late(self._recorder.now())
-
-    def describe_bound(self) -> str:
-        return "the cluster has not converged in time"
 
 
 # ---- the weaknesses of a written schedule ----------------------------------------------------------------------------

@@ -40,7 +40,7 @@ from onethrone.harness.common import files, signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import Watch
+from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
@@ -94,7 +94,7 @@ class _Walker(NamedTuple):
 class LiveNemesis(NemesisDriver):
     """Use it as a context manager, in place of `run`.  Leaving it undoes every fault.  Thread-safe."""
 
-    _watch: Watch
+    _watch: RunWatch
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class LiveNemesis(NemesisDriver):
         recorder: Recorder,
         monitor: ClusterMonitor,
         progress: Progress,
-        watch: Watch,
+        watch: RunWatch,
     ) -> None:
         """`path` is where the recorded schedule is saved."""
         plan = live_faults.plan

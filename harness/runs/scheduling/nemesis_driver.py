@@ -4,7 +4,7 @@ The scheduler's calls and the ops that follow from them are made under one lock,
 order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
 a host that does not answer occupies one of them until the deadline.
 
-At a condition (`nemesis.timeline`), the driver polls the `Watch` for the run's kind of election.  It also asks before
+At a condition (`nemesis.timeline`), the driver polls the `RunWatch`.  It also asks before
 every other step: while a fast run is late (`checker.fast_runs`), the faults are held, and the storm gets shorter.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
@@ -28,9 +28,9 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
-from onethrone.checker.convergence_watch import BOUND
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.promises.convergence import RECOVERY_PHASES
+from onethrone.checker.watch import BOUND
 from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
@@ -38,7 +38,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import Watch
+from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.nemesis.faults import KINDS, Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
@@ -77,30 +77,6 @@ SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str
 Step = Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn
 
 
-class _SharedWatch:
-    """A watch for several threads."""
-
-    def __init__(self, watch: Watch) -> None:
-        self._watch = watch
-        self._lock = threading.Lock()
-
-    def catch_up(self) -> None:
-        with self._lock:
-            self._watch.catch_up()
-
-    def outcome(self) -> str:
-        with self._lock:
-            return self._watch.outcome()
-
-    def is_late(self) -> bool:
-        with self._lock:
-            return self._watch.is_late()
-
-    def describe_bound(self) -> str:
-        with self._lock:
-            return self._watch.describe_bound()
-
-
 class NemesisDriver:
     """Runs one schedule.  `run` returns when it is over, or when the history can no longer be written."""
 
@@ -117,7 +93,7 @@ class NemesisDriver:
         limits: Limits = NO_LIMITS,
         detect_s: float = 0.0,
         rejoin_s: float = 60.0,
-        watch: Watch | None = None,
+        watch: RunWatch | None = None,
         election: ElectionKind = AMONG_SERVERS,
         objection: Callable[[], str] = lambda: "",
     ) -> None:
@@ -131,7 +107,7 @@ class NemesisDriver:
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
-        self._watch: Watch | None = None if watch is None else _SharedWatch(watch)
+        self._watch = watch
         self._election = election
         self._objection = objection
         self._send_all = send_all

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from onethrone.checker import catalog
 from onethrone.checker.plural import plural
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import CLIENT_TIMEOUT_S, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
@@ -37,6 +37,7 @@ from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
 from onethrone.harness.systems.interface import (
     Ensemble,
+    Profile,
     System,
     Versioned,
 )
@@ -482,11 +483,11 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if plan.promises:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
     if plan.workload.custom_client:
-        value["workload"] = plan.workload.custom_client
-    if plan.workload.is_default and profile.clients is not None:
+        value |= _custom_workload_fields(plan, profile, value)
+    elif plan.workload.is_default and profile.clients is not None:
         value["client_timeout_s"] = speedup.client_timeout_s(plan)
     if not plan.workload.is_default:
-        of_clients = client_promises()
+        of_clients = [name for name in client_promises() if name != "availability" or not plan.workload.custom_client]
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
         value["claimed"] = [promise for promise in value.get("claimed", ()) if promise not in of_clients]
         value["why"] |= dict.fromkeys(of_clients, "the system's usual workload did not run")
@@ -497,6 +498,19 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         own = plan.with_key(speedup.KEY, 1.0)
         value = _with_own_bounds(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
+
+
+def _custom_workload_fields(plan: Plan, profile: Profile, value: dict[str, Any]) -> dict[str, Any]:
+    """What a custom workload changes in the op `run`.  It brings `availability` to a system without clients."""
+    table = plan.workload
+    fields: dict[str, Any] = {"workload": table.custom_client, "client_timeout_s": table.deadline_s or CLIENT_TIMEOUT_S}
+    if table.writes is not None:
+        fields["writes"] = list(table.writes)
+    if profile.clients is None and "convergence" not in value["unjudged"]:
+        fields["unjudged"] = [name for name in value["unjudged"] if name != "availability"]
+        fields["why"] = {name: why for name, why in value["why"].items() if name != "availability"}
+        fields["leader_reads"] = True  # nothing says that its followers accept writes
+    return fields
 
 
 def _with_own_bounds(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:

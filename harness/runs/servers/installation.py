@@ -105,6 +105,7 @@ class Installation:
             "stderr": command.output,
             "clock": command.clock if is_skewed else None,
             "supervisor": command.takes_wrappers,
+            "reports_peers": bool(self._cluster.services),
             "step_down_s": self._step_down_s,
         }
         snapshots = host in self._cluster.hosts_with(SNAPSHOTS)
@@ -113,7 +114,7 @@ class Installation:
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
         if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
-            server["stop_s"] = 0
+            server |= {"stop_s": 0, "service": True}
         if spec.startup.restart != "no":
             server["restart"] = spec.startup.restart
         if health := self.health(host, release):

@@ -26,8 +26,8 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.facts.parsing import MissingEpoch, parse_value
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
-from onethrone.checker.parsing import MissingEpoch, parse_value
 from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
 from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
@@ -325,6 +325,8 @@ class Intake:
         value = {key: field for key, field in event.items() if key not in ("event", "seq", "host_time", "sent", "wall")}
         if reason := self._record(host, name, value, HostTime(host_ns), in_order=name != "starved"):
             self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
+        elif name == "child-exited":
+            self._monitor.log(f"{host}: a child of its server {msgspec.convert(value, Stopped).describe()}")
         elif name == "stopped" and not value.get("asked") and host not in self._run.candidates:
             stopped = msgspec.convert(value, Stopped)
             words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)

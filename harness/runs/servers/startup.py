@@ -17,8 +17,9 @@ The rules:
     `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
 3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
     The history has no report of that process.  Any other exit of a server is judged as usual.
-4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Its
-    first such exit is an op (`checker.services`).  An exit with 0 is the end of a job, unless a server depends on it.
+4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Each
+    such exit is an op, and so is the start after it (`checker.facts.services`).  An exit with 0 is the end of a job,
+    unless a server depends on it or connects to it.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ AWAITED: dict[Condition, str] = {
 QUOTED_LINES = 8
 LOGGED_EXITS = 3
 """Maximum number of a service's exits that the user is shown while the run lasts."""
-_OF_A_PROCESS = ("started", "state", "status", "stored", "stopped")
+_OF_A_PROCESS = ("started", "state", "status", "stored", "stopped", "child-exited")
 
 
 class SetupFailed(UsageError):
@@ -75,6 +76,8 @@ class _Progress:
     exits: int = 0
     late_exits: int = 0
     """Number of its exits after the set-up (rule 4)."""
+    is_down: bool = False
+    """Whether it has not started again since the last of those."""
 
 
 class StartOrder:
@@ -108,6 +111,7 @@ class StartOrder:
         self._steps_ns = [0]
         """When a server was last started, and each later step of the set-up, by `time.monotonic_ns`."""
         self._is_set_up = self._has_ended = False
+        self._connections: set[tuple[str, str]] = set()
         self._setup_s = 0.0
         self._setup_exits: Counter[str] = Counter()
 
@@ -288,12 +292,22 @@ class StartOrder:
                 self._on_health(host, event["status"], " ".join(map(printable, event["output"].split())))
             elif event["event"] == "lost" and host in self._services:
                 self._on_exit(host, Stopped(last_lines=["its host was lost"]))
+            elif event["event"] == "service-started" and self._progress[host].is_down and not self._has_ended:
+                self._progress[host].is_down = False
+                self._monitor.note_service("service-started", service=self._progress[host].name)
             elif event["event"] == "container-failed":
                 self._on_exit(host, Stopped(last_lines=[event["error"]]))
             elif event["event"] == "stopped" and not event.get("asked") and not self._has_ended:
                 self._on_exit(host, msgspec.convert(event, Stopped))
             self._changed.notify_all()
         self._monitor.wake()
+
+    def on_connection(self, host: str, to: str) -> None:
+        """Record the first connection from a host to each service."""
+        with self._changed:
+            if to in self._services and host != to and (host, to) not in self._connections and not self._has_ended:
+                self._connections.add((host, to))
+                self._monitor.note_service("connected", host=host, to=to)
 
     def _on_health(self, host: str, status: str, output: str) -> None:
         progress = self._progress[host]
@@ -315,8 +329,8 @@ class StartOrder:
         is_spared = self.has_failed(host) and host not in self._required
         if is_spared or (self._is_set_up and (not succeeded or self._is_needed(host))):
             progress.late_exits += 1
-            if progress.late_exits == 1:
-                self._monitor.note_service_exit(progress.name)
+            progress.is_down = True
+            self._monitor.note_service("service-exited", service=progress.name)
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
             what = "has completed" if succeeded and not progress.late_exits else stopped.describe()
             sequel = "; no server depends on it, so the run goes on" if is_spared else ""
@@ -326,7 +340,10 @@ class StartOrder:
     def _is_needed(self, service: str) -> bool:
         name = self._progress[service].name
         servers = (startup for host, startup in self._startups.items() if host not in self._services)
-        return any(startup.depends_on.get(name) in ("service_started", "service_healthy") for startup in servers)
+        is_used = any(to == service for _, to in self._connections)
+        return is_used or any(
+            startup.depends_on.get(name) in ("service_started", "service_healthy") for startup in servers
+        )
 
     # ---- the history -------------------------------------------------------------------------------------------------
 
@@ -358,7 +375,7 @@ class StartOrder:
         self._has_ended = True
 
     def end_fields(self) -> dict[str, Any]:
-        """The fields of the op `end` that `checker.services` reads."""
+        """The fields of the op `end` that `checker.facts.services` reads."""
         ran = [host for host in self._services if not self._progress[host].why_unstarted]
         services = {self._progress[host].name: self._service_end(host) for host in ran}
         fields = {"services": services, "setup_s": self._setup_s, "setup_exits": dict(self._setup_exits)}

@@ -27,8 +27,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.interface import Need
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.interface import Need
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
@@ -273,7 +273,7 @@ class ComposeSystem(TomlSystem):
         """The claims that the members' logs and their known timeouts let us judge (rules 1 and 2)."""
         result: Iterable[PromiseClaim] = profile.claims
         if self._format is not None:
-            lacking: set[Need] = {"disk", "internals", "votes"}
+            lacking: set[Need] = {"disk", "restarts", "internals", "votes"}
             lacking.update([] if self._format.has_epochs else ["epochs"])
             result = attached.only_reported(result, lacking, "the members' default log does not have the data for it")
         if why := self._assumed.no_bounds:

@@ -11,7 +11,8 @@ could then cause a false violation:
     stopped.
 *   Up to 2.12.5 a candidate raises the term before it takes its own vote.  So for a moment the file holds the new term
     with the *old* vote, which nobody got.  So a vote for another server is reported only when something else has
-    replaced it: if that is the server's own vote of the same term, it may have been none.
+    replaced it: if that is the server's own vote of the same term, it may have been none.  So it may before a later
+    term, since a read can miss the write in between.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class VoteFiles:
                 continue
             vote = _vote(content)
             previous = self._unconfirmed.pop(group, None)
-            if previous is not None and (vote.epoch, vote.leader) != (previous.epoch, self._own):
+            if previous and vote.epoch <= previous.epoch and (vote.epoch, vote.leader) != (previous.epoch, self._own):
                 yield StoredState(granted=previous, group=group)
             if vote.leader in (None, self._own):
                 yield StoredState(granted=vote, group=group)

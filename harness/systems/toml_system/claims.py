@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.promises.interface import Need, Promise
+from onethrone.checker.interface import Need, Promise
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.systems.interface import PromiseClaim
@@ -93,6 +93,7 @@ def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:
     has_votes = bool(file.sources("votes"))
     requirements: dict[Need, tuple[bool, str]] = {
         "epochs": (has_epochs, "needs a group epoch in [patterns] leads, to show what a server leads"),
+        "restarts": (has_epochs, "needs a group epoch in [patterns], to show which epoch a server is in"),
         "votes": (has_votes, "needs [patterns] votes, to show them"),
         "disk": (
             bool((file.stored.epoch and has_epochs) or (file.stored.votes and has_votes)),

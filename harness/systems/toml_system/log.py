@@ -19,7 +19,7 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import Annotated, TypedDict
 
@@ -93,7 +93,7 @@ class PatternLogParser:
         stored: The patterns for what a server left on its disk.
         has_ready: Whether the file has a `ready` command.
         started: Whether the server was already running before the first line.
-        judges_votes: Whether the file claims `votes`.
+        claims: The promises that the file claims.
     """
 
     path = LOG
@@ -108,7 +108,7 @@ class PatternLogParser:
         *,
         has_ready: bool = False,
         started: bool = False,
-        judges_votes: bool = False,
+        claims: Collection[str] = (),
     ) -> None:
         self._host = host
         self.names = names
@@ -119,7 +119,7 @@ class PatternLogParser:
         """The updates in the latest line, even if they changed nothing."""
         self._held = has_ready
         """Whether this process counts as started only at the event `ready`."""
-        self._judges_votes = judges_votes
+        self._claims = claims
         self._visibility = Visibility(
             epochs=any(
                 key in ("leads", "no_leader", "epoch") and "epoch" in pattern.fields
@@ -266,7 +266,7 @@ class PatternLogParser:
         report = self._state.report or self._initial
         if report is None:
             return
-        report = self._doubt_unknown_leader(report)
+        report = self._with_accepted_epoch(self._doubt_unknown_leader(report))
         for vote in self._state.take_votes(all_named=self._all_named):
             if isinstance(vote, str):
                 yield from self._unknown_candidate(vote)
@@ -285,9 +285,14 @@ class PatternLogParser:
         self._knows_leaders |= is_known
         return report if is_known or not self._knows_leaders else replace(report, extra={"assumed": True})
 
+    def _with_accepted_epoch(self, report: StateReport) -> StateReport:
+        """Add the epoch that the disk, or the server's next process, will be compared with."""
+        epoch = report.epoch if self.stored.has("epoch") else None
+        if "epochs" in self._claims:
+            epoch = self._state.highest_epoch
+        return report if epoch is None else replace(report, extra={**report.extra, "accepted_epoch": epoch})
+
     def _report(self, report: StateReport) -> Iterator[ServerReport]:
-        if self.stored.has("epoch") and report.epoch is not None:  # what the disk will be compared with
-            report = replace(report, extra={**report.extra, "accepted_epoch": report.epoch})
         if self._started:
             yield report
             return
@@ -309,5 +314,5 @@ class PatternLogParser:
                 yield from self._unknown_candidate(vote)
 
     def _unknown_candidate(self, name: str) -> Iterator[UnreadableLine]:
-        if self._judges_votes:
+        if "votes" in self._claims:
             yield UnreadableLine(name, f"it votes for {name!r}, which is the name of no server; see `aliases`")

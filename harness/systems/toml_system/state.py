@@ -43,6 +43,8 @@ LEADERSHIPS_MAX = 1000
 """Maximum number of a process's past leaderships that are remembered."""
 VOTES_MAX = 100
 """Maximum number of votes that wait for the name of their candidate."""
+NO_VOTE = ("", "0", "-1", "none", "null", "nil")
+"""How systems store that they have not voted, unless a server has that name."""
 
 Resolve = Callable[[str], str | None]
 """Gives the id of the server that has a name, or None."""
@@ -154,6 +156,8 @@ class ServerState:
         """Whether the role was last set by a poll."""
         self._epoch = -1
         """The epoch that the process is in."""
+        self.highest_epoch: int | None = None
+        """The highest epoch that it has been in."""
         self._log_epoch = -1
         """The highest epoch in the log."""
         self._spent_epoch = -1
@@ -235,6 +239,7 @@ class ServerState:
     def _apply(self, update: Update, highest_epoch: int, *, confirmed: bool = True) -> None:
         if highest_epoch > self._epoch:
             self._epoch = highest_epoch
+            self.highest_epoch = max(highest_epoch, self.highest_epoch or 0)
             if not (self._claims_lead(update) and update.epoch is not None):
                 self._enter_epoch(update)
         if update.role in ("leads", "follows") and update.epoch is not None:
@@ -369,8 +374,14 @@ def stored_state(patterns: PatternSet, text: str, resolve: Resolve) -> StoredSta
     is_document = len(Text(text).documents) == 1 and text.lstrip().startswith("{")
     with contextlib.suppress(ValueError):
         update = Update.of(by_line | whole if is_document else whole | by_line, resolve)
-        vote = update.vote
-        candidate = None if vote is None else resolve(vote.leader or "")
-        granted = None if vote is None or candidate is None else GrantedEpoch(vote.epoch, candidate)
-        return StoredState(accepted_epoch=update.epoch, granted=granted)
+        return StoredState(update.epoch, granted=_stored_vote(update, resolve) if patterns.has("votes") else None)
     return StoredState()
+
+
+def _stored_vote(disk: Update, resolve: Resolve) -> GrantedEpoch | None:
+    """A disk that shows its epoch, and no vote, holds none.  A vote for an unknown name says nothing."""
+    if disk.vote is None:
+        return None if disk.epoch is None else GrantedEpoch(disk.epoch, None)
+    name = disk.vote.leader or ""
+    candidate = resolve(name)
+    return GrantedEpoch(disk.vote.epoch, candidate) if candidate is not None or name.lower() in NO_VOTE else None

@@ -191,6 +191,7 @@ class TomlSystem:
                 durable_epochs=file.claims.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,
             ),
+            binding_reports=False,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 
@@ -291,7 +292,7 @@ class TomlSystem:
             self._pattern_set("stored", file.stored.by_key(), host),
             has_ready=bool(file.ready),
             started=self._attached,
-            judges_votes="votes" in file.claims,
+            claims=file.claims,
         )
 
     def _pattern_set(self, table: str, sources: Mapping[str, Patterns], host: str) -> PatternSet:

@@ -169,7 +169,7 @@ class ZooKeeperReader:
         sid_by_address: The id of each server, by its DNS name, or else by the `address:port` at which it would lead.
     """
 
-    def __init__(self, sid: int, quorum: Quorum, sid_by_address: Mapping[str, int]) -> None:
+    def __init__(self, sid: int, quorum: Quorum[int], sid_by_address: Mapping[str, int]) -> None:
         self._sid = sid
         self._quorum = quorum
         self._sid_by_address = sid_by_address

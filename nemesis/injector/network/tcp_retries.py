@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import ipaddress
 import os
-import struct
 from collections.abc import Iterable
 
-LINES_MAX = 10_000
+from onethrone.nemesis.injector.server import sockets
+
 REPORTED_MIN_MS = 5000
 """A shorter time than this, in milliseconds, is usual after a partition, and within the bounds of what is promised."""
 _RETRANSMIT_TIMER = "01"
@@ -31,34 +31,13 @@ def long_backoffs(addresses: Iterable[str], folder: str = "/proc/net") -> dict[s
     """
     peers = {ipaddress.ip_address(address) for address in addresses}
     backoffs: dict[str, int] = {}
-    for name in ("tcp", "tcp6"):
-        for fields in _connections(os.path.join(folder, name)):
-            timer, _, ticks = fields[5].partition(":")
-            if timer != _RETRANSMIT_TIMER:
-                continue
-            peer = _address(fields[2].partition(":")[0])
-            left_ms = int(ticks, 16) * 1000 // os.sysconf("SC_CLK_TCK")
-            if peer in peers and left_ms >= REPORTED_MIN_MS:
-                port = min(int(end.partition(":")[2], 16) for end in fields[1:3])
-                text = "%s:%d" % ("[%s]" % peer if peer.version == 6 else peer, port)
-                backoffs[text] = max(left_ms, backoffs.get(text, 0))
+    for fields in sockets.rows("tcp", folder):
+        timer, _, ticks = fields[5].partition(":")
+        if timer != _RETRANSMIT_TIMER:
+            continue
+        peer = sockets.address(fields[2])
+        left_ms = int(ticks, 16) * 1000 // os.sysconf("SC_CLK_TCK")
+        if peer in peers and left_ms >= REPORTED_MIN_MS:
+            text = "%s:%d" % ("[%s]" % peer if peer.version == 6 else peer, min(map(sockets.port, fields[1:3])))
+            backoffs[text] = max(left_ms, backoffs.get(text, 0))
     return backoffs
-
-
-def _connections(path: str) -> Iterable[list[str]]:
-    try:
-        with open(path, encoding="ascii", errors="replace") as lines:
-            next(lines, "")
-            for _, line in zip(range(LINES_MAX), lines):
-                fields = line.split()
-                if len(fields) > 5:
-                    yield fields
-    except OSError:
-        return
-
-
-def _address(text: str) -> ipaddress._BaseAddress:
-    words = [int(text[at : at + 8], 16) for at in range(0, len(text), 8)]
-    address = ipaddress.ip_address(struct.pack("=%dI" % len(words), *words))
-    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
-    return mapped or address

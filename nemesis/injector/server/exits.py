@@ -20,7 +20,9 @@ MATCHED_LINES = 50
 QUOTED_LINES, QUOTED_CHARS = 4, 300
 OUR_PREFIX = "onethrone> "
 """Begins the lines that our wrappers add to the output."""
-_PANIC = re.compile(r"""panic: |fatal error: |Exception in thread |thread '.*' panicked at |(#\s+)?SIG[A-Z]+[: ]""")
+_OF_SHELLS = ("Aborted", "Segmentation fault")
+"""What a shell prints after the last line of its child."""
+_PANIC = re.compile(r"""panic: |fatal error: |Exception in thread |thread '.*panicked at |(#\s+)?SIG[A-Z]+[: ]""")
 
 
 def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any]:
@@ -30,7 +32,8 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     """
     lines = _tail(definition["stdout"], offset)
     # Without a panic, the last line is the likeliest to say why.
-    cause = [line for line in lines if _PANIC.match(line)][-1:] or lines[-1:]
+    cause = [line for line in lines if _PANIC.match(line)][-1:]
+    cause = cause or [line for line in lines if not line.startswith(_OF_SHELLS)][-1:]
     quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
     ending, status = "\n".join([*cause, *lines[-MATCHED_LINES:]]), code if code >= 0 else 128 - code
     kinds = {

@@ -15,7 +15,8 @@ The rules:
     (`disk`).  If the definition says `watch`, they are read while the server runs, too
     (`nemesis.injector.disk.state_files`).
 5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  So is
-    one whose exit is by design.  In a crash loop the delay doubles, up to RESTART_MAX_S.
+    one whose exit is by design, or for which the controller asks.  In a crash loop the delay doubles, up to
+    RESTART_MAX_S.
     `restart` is a policy of Docker's, such as `on-failure:3`.  An exit that it follows is still reported in full.
 6.  With `reader`, the server writes to a terminal (`nemesis.injector.server.terminal`).  ONETHRONE_STARTED_NS then
     tells it when it was started, because its own clock may be skewed.
@@ -25,6 +26,7 @@ The rules:
     An exit that our filter may have caused is not the server's own.
 9.  With `container`, a stop signals only its process 1 (`nemesis.injector.container`).  A container that we fail to
     start is no exit of the server's own.
+10. The death of a child that serves is reported (`children`), unless we are stopping the server.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.disk import state_files, syncs
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.server import exits
+from onethrone.nemesis.injector.server.children import Children
 from onethrone.nemesis.injector.server.health import Health
 from onethrone.nemesis.injector.server.process_tree import GuardedProcessTree, ProcessTree
 from onethrone.nemesis.injector.server.terminal import Terminal
@@ -102,6 +105,7 @@ class ServerProcess:
         self._started_at = 0.0
         self._output_offset = 0
         """Where the output of the current process begins."""
+        self._children: Children | None = None
         self._brief_lives = 0
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
@@ -266,6 +270,7 @@ class ServerProcess:
             requested = requested or "kill"
         if not requested and self._filter_is_to_blame():
             requested = "kill"
+        self._close_children(was_asked=bool(self._requested_stop))
         self.proc, self._requested_stop = None, ""
         self._last_code = code
         self.own_exits += not requested
@@ -286,6 +291,21 @@ class ServerProcess:
         comes_back = always_restarts or time.monotonic() < self.restarts_until
         if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
+
+    def check_children(self) -> None:
+        """Rule 10.  Called several times a second."""
+        if self._children is not None and not self._requested_stop:
+            self._report_children(self._children.poll())
+
+    def _close_children(self, was_asked: bool) -> None:
+        children, self._children = self._children, None
+        deaths = children.close() if children else []
+        self._report_children(deaths if was_asked else [])
+
+    def _report_children(self, deaths: list[dict[str, Any]]) -> None:
+        for fields in deaths:
+            if not self._filter_is_to_blame():
+                self._notify("child-exited", server=self.name, **fields)
 
     def _filter_is_to_blame(self) -> bool:
         """Rule 8.  A candidate's exit accuses nobody."""
@@ -318,8 +338,9 @@ class ServerProcess:
 
     @property
     def _restarts(self) -> bool:
+        """Whether it may be started again after an exit of its own, as any server is while it rejoins."""
         by_design = any(map(self.definition.get, ("restart_s", "exits", "restart")))
-        return by_design or time.monotonic() < self.restarts_until
+        return by_design or self.starts > 1 or time.monotonic() < self.restarts_until
 
     def plan_restart(self) -> None:
         """The server has exited by itself, or could not be started."""
@@ -440,6 +461,10 @@ class ServerProcess:
         self.trees.append(tree)
         self.tree, self.proc = tree, tree.first
         self.starts += 1
+        if definition.get("service"):  # nobody parses its log
+            self._notify("service-started", server=self.name)
+        elif definition.get("restart_s") is None:  # a candidate's exits are not judged
+            self._children = Children(tree, definition)
         if self.health is not None:
             self.health.on_start()
 

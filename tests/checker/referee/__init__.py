@@ -1,19 +1,15 @@
-"""The referee: a second implementation of every promise, written plainly from docs/judging.md alone.
+"""The referee: a second, naive reading of docs/judging.md.  It imports nothing from the product.
 
-The real checkers are fast: they read once and keep little in memory.  The referee lists the cluster state after every
-sorted op, and then applies each rule of the specification to that whole list.  It shares no code with the checkers, so
-a bug that both have is a misreading of the specification that was made twice.
+The checker computes with intervals.  The referee cuts time at every op, and asks of each piece what surely holds and
+what may hold.  It finds a majority by trying all subsets.  Where the page leaves a detail out, it accepts several
+outcomes.  It does not ask whether a promise was tested, and knows neither sentences nor figures.
 
-cluster        the order of the ops, and the cluster state after each
-members        who is a member after each op
-case           what every promise needs to know about a run, or one of its groups
-safety         the promises that reports prove by themselves
-client_values  durability: what clients wrote and read
-liveness       the promises with a time bound
-time_account   the account of time, for those
-members        who is a member after each op
-lease_case     a run with a lease: its leaderships, and the excuses of its candidates
-lease_safety   what candidates must not do
-lease_takeover the time bound of a lease
-trial          the verdict
+    answers      the outcomes that it accepts
+    case         the ops as plain JSON, and what the history lacks
+    faults       the effects of the nemesis, and starved hosts
+    members      who may vote
+    moments      what holds in each piece of time, and the healthy majorities
+    waits        the two clocks
+    safety, values, exits, liveness, leases        the promises
+    trial        all of them, and the verdict
 """

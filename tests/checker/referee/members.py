@@ -1,213 +1,132 @@
-"""The referee on "Who is a member": every change so far is kept, and the roles are derived from them after each op."""
+"""Who may vote, after each op."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field, replace
-from functools import cached_property
-from itertools import combinations
-from typing import Any
+from functools import lru_cache
+from itertools import product
+from math import inf
+from typing import NamedTuple
 
-Value = dict[str, Any]
+from tests.checker.referee.case import Case, Op
+from tests.checker.referee.faults import effects_at
+
 Hosts = frozenset[str]
-
-NEW_ROLES = {"add-voter": "voter", "add-learner": "learner", "promote": "voter", "remove": "none"}
-FIRST_ROLES = {"participant": "voter", "observer": "learner"}
+ROLE_AFTER = {"add-voter": "voter", "promote": "voter", "add-learner": "learner", "remove": "none"}
 
 
-def is_change(op: Value) -> bool:
-    return (op["process"], op["f"]) == ("controller", "reconfigure")
-
-
-def listed_role(op: Value, host: str) -> str:
-    voters, learners = op["value"]["voters"], op["value"].get("learners", ())
-    return "voter" if host in voters else "learner" if host in learners else "none"
-
-
-def with_new_servers(ops: list[Value]) -> list[Value]:
-    """The same ops.  But a `started` of a new server is marked `new`, and a `stored` just before it left out."""
-    marked = []
-    expected: dict[str, str] = {}  # by host: the change that adds it
-    seen = set()
-    for op in ops:
-        marked.append(op)
-        if is_change(op):
-            name, host = op["value"]["change"], op["value"]["host"]
-            if name not in seen and op["value"].get("empty") and op["value"]["action"].startswith("add"):
-                expected[host] = name
-            if op["type"] == "fail" and expected.get(host) == name:
-                del expected[host]
-            seen.add(name)
-        elif op["process"] in expected and op["f"] in ("started", "stored"):
-            marked.pop()
-            if op["f"] == "started":
-                marked.append(op | {"new": True})
-                del expected[op["process"]]
-    return marked
-
-
-@dataclass(frozen=True)
-class Roles:
-    """What the promises need to know of the members."""
-
-    voters: tuple[str, ...]
-    sure: Hosts
-    outsiders: Hosts = frozenset()
-    removed: Hosts = frozenset()
-    joining: Hosts = frozenset()
+class Members(NamedTuple):
+    configurations: frozenset[Hosts]
+    """Each possible set of voters."""
+    decided: Hosts
+    outsiders: Hosts
+    """Those that may be no member."""
+    joining: Hosts
+    removed: Hosts
+    changing: bool
 
     @property
-    def settled(self) -> Hosts:
-        """The sure voters that are not joining."""
-        return self.sure - self.joining
+    def voters(self) -> Hosts:
+        return frozenset().union(*self.configurations)
 
-    def majorities(self, hosts: Collection[str]) -> Iterator[bool]:
-        """For each configuration, whether these hosts are a majority of it."""
-        unsure = [voter for voter in self.voters if voter not in self.sure]
-        for size in range(len(unsure) + 1):
-            for others in combinations(unsure, size):
-                voters = self.sure.union(others)
-                yield 2 * len(voters.intersection(hosts)) > len(voters)
+    @property
+    def sure_voters(self) -> Hosts:
+        return self.voters.intersection(*self.configurations)
 
 
-@dataclass(frozen=True)
-class Change:
-    invoke: Value
-    host: str
-    role: str
-    was_possible: bool
-    """Whether that role was possible just before."""
-    was_ever_possible: bool
-    outcome: str = "undecided"
-    """Or "decided", "failed", or "dropped" for a later change."""
-    has_ok: bool = False
-    listed_by: Hosts = frozenset()
+def _role_in(listed: Op, host: str) -> str:
+    return "voter" if host in listed["voters"] else "learner" if host in listed.get("learners", ()) else "none"
 
 
-@dataclass(frozen=True)
-class Members:
-    """What the ops so far say of the members."""
+class Changes:
+    def __init__(self, case: Case) -> None:
+        self.case = case
+        self.roles = {host: "learner" if role == "observer" else "none" for host, role in case.roles.items()}
+        self.roles |= dict.fromkeys(case.voters, "voter")
+        self.undecided: dict[str, Op] = {}
+        self.seen: set[str] = set()
+        self.joining: set[str] = set()
+        self.removed: set[str] = set()
+        self.running = set(filter(case.ran_before, case.roles))
+        self.disputed = False
+        """Whether a server ever listed something that no change explains."""
+        self.timeline = [(-inf, self._now())]
+        for op in case.ops if case.those("reconfigure", "members") else ():
+            self._note(op, op["process"], op["value"])
+            for name in list(self.undecided):
+                self._decide(name, op["time"])
+            if self._now() != self.timeline[-1][1]:
+                self.timeline.append((op["time"], self._now()))
 
-    decided: dict[str, str]
-    ever: frozenset[tuple[str, str]]
-    """Each host with each role that it may have had."""
-    changes: dict[str, Change] = field(default_factory=dict)
-    joining: Hosts = frozenset()
-    lists: dict[str, Value] = field(default_factory=dict)
-    contradicted: tuple[Value, ...] = ()
-    """The invokes of the failed changes that a voter has listed."""
+    def at(self, time: float) -> Members:
+        return [members for since, members in self.timeline if since <= time][-1]
 
-    @classmethod
-    def of(cls, run: Value) -> Members:
-        roles = {
-            host: FIRST_ROLES.get(about.get("role", "participant"), "none") for host, about in run["ensemble"].items()
-        }
-        return cls(roles, frozenset(roles.items()))
+    def _possible(self, host: str) -> set[str]:
+        return {self.roles[host], *(change["role"] for change in self.undecided.values() if change["host"] == host)}
 
-    def those(self, outcome: str) -> dict[str, Change]:
-        return {name: change for name, change in self.changes.items() if change.outcome == outcome}
+    def _removed(self) -> set[str]:
+        last = {change["host"]: change["role"] for change in self.undecided.values()}
+        return {host for host in self.removed if last.get(host, "none") == "none"}
 
-    def possible(self, host: str) -> set[str]:
-        return {self.decided[host], *(one.role for one in self.those("undecided").values() if one.host == host)}
-
-    def removal(self, host: str) -> Change | None:
-        """The change by which a host is removed."""
-        own = [change for change in self.changes.values() if change.host == host and change.outcome != "failed"]
-        return next((one for one in own[-1:] if one.role == "none" and (one.has_ok or one.outcome == "decided")), None)
-
-    def roles_if(self, given: dict[str, set[str]]) -> Roles:
-        possible = {host: self.possible(host) for host in self.decided} | given
-        return Roles(
-            tuple(host for host in possible if "voter" in possible[host]),
-            frozenset(host for host in possible if possible[host] == {"voter"}),
-            frozenset(host for host in possible if "none" in possible[host]),
-            frozenset(filter(self.removal, possible)),
-            self.joining,
+    def _now(self) -> Members:
+        choices = product(*([(host, role) for role in self._possible(host)] for host in self.roles))
+        return Members(
+            frozenset(frozenset(host for host, role in choice if role == "voter") for choice in choices),
+            frozenset(host for host in self.roles if self.roles[host] == "voter"),
+            frozenset(host for host in self.roles if "none" in self._possible(host) and not self.case.group),
+            frozenset(self.joining),
+            frozenset(self._removed()),
+            bool(self.undecided),
         )
 
-    @cached_property
-    def roles(self) -> Roles:
-        return self.roles_if({})
-
-    @property
-    def are_disputed(self) -> bool:
-        """Whether at least half of the voters have last listed other voters."""
-        voters = set(self.roles.voters)
-        others = [host for host in voters & set(self.lists) if set(self.lists[host]["value"]["voters"]) != voters]
-        return bool(self.changes and others) and len(others) >= len(voters) / 2
-
-    def after(self, op: Value, *, rejoins: bool, stopped: Collection[str]) -> Members:
-        """`rejoins`: the op shows that its server has.  `stopped`: the servers that are known not to run after it."""
-        members = self
-        if is_change(op):
-            members = (self if op["value"]["change"] in self.changes else self.invoked(op)).completed(op)
+    def _note(self, op: Op, host: str, value: Op) -> None:
+        if op["f"] == "reconfigure":
+            self._note_step(op["type"], value["change"], value["host"], value["action"])
         elif op["f"] == "members":
-            members = self.listed(op)
-        elif rejoins and op["process"] in self.joining:
-            members = replace(self, joining=self.joining - {op["process"]})
-        while ready := [name for name, one in members.those("undecided").items() if members.is_ready(one, stopped)]:
-            members = members.decide(ready[0])
-        return members
+            self.disputed |= any(_role_in(value, other) not in self._possible(other) for other in self.roles)
+            for change in self.undecided.values():
+                if change["telling"]:
+                    change["lists"][host] = _role_in(value, change["host"])
+        elif op["f"] == "stopped":
+            self.running.discard(host)
+        elif op["f"] in ("started", "state"):
+            self.running.add(host)
+            if value.get("role", "LOOKING") != "LOOKING":
+                self.joining.discard(host)
 
-    def invoked(self, op: Value) -> Members:
-        host, action = op["value"]["host"], op["value"]["action"]
-        role = NEW_ROLES[action]
-        change = Change(op, host, role, role in self.possible(host), (host, role) in self.ever)
-        joins = action.startswith("add") and host in self.roles.outsiders
-        return replace(
-            self,
-            changes=self.changes | {op["value"]["change"]: change},
-            ever=self.ever | {(host, role)},
-            joining=self.joining | ({host} if joins else set()),
-        )
+    def _note_step(self, outcome: str, name: str, host: str, action: str) -> None:
+        role = ROLE_AFTER[action]
+        if name not in self.seen:
+            self.seen.add(name)
+            self.undecided[name] = {
+                "host": host,
+                "role": role,
+                "lists": {},
+                "telling": role not in self._possible(host),
+            }
+            self.joining |= {host} if action.startswith("add") and "none" in self._possible(host) else set()
+        if outcome == "fail":
+            self.undecided.pop(name, None)
+        elif outcome == "ok" and name in self.undecided:
+            self.undecided[name]["telling"] = True
+            self.removed |= {host} if role == "none" else set()
 
-    def completed(self, op: Value) -> Members:
-        name = op["value"]["change"]
-        change = self.changes[name]
-        if op["type"] == "ok":
-            change = replace(change, has_ok=True)
-        elif op["type"] == "fail" and change.outcome == "undecided":
-            change = replace(change, outcome="failed")
-        return replace(self, changes=self.changes | {name: change})
+    def _decide(self, name: str, time: float) -> None:
+        change = self.undecided[name]
+        roles = self.roles | {change["host"]: change["role"]}
+        listing = {host for host, role in change["lists"].items() if role == change["role"]}
+        effects = effects_at(self.case, time)[0]
+        awaited = {host for host in self.running - self._removed() - listing if ("down", host) not in effects}
+        own = {change["host"]}
+        after = [old | own if change["role"] == "voter" else old - own for old in self._now().configurations]
+        if all(2 * len(voters & listing) > len(voters) and not voters & awaited for voters in after):
+            self.roles = roles
+            (self.removed.add if change["role"] == "none" else self.removed.discard)(change["host"])
+            names = list(self.undecided)
+            for earlier in names[: names.index(name) + 1]:
+                if self.undecided[earlier]["host"] == change["host"]:
+                    del self.undecided[earlier]
 
-    def listed(self, op: Value) -> Members:
-        server, changes = op["process"], {}
-        for name, one in self.changes.items():
-            own = {server} if listed_role(op, one.host) == one.role else set()
-            changes[name] = replace(one, listed_by=one.listed_by - {server} | own)
-        last = {change.host: change for change in self.changes.values()}
-        contradicted = [change.invoke for change in last.values() if self.contradicts(op, change)]
-        return replace(
-            self, changes=changes, lists=self.lists | {server: op}, contradicted=(*self.contradicted, *contradicted)
-        )
 
-    def contradicts(self, op: Value, change: Change) -> bool:
-        previous, possible = self.lists.get(op["process"]), self.possible(change.host)
-        return (
-            change.outcome == "failed"
-            and op["process"] in self.roles.sure - {change.host}
-            and listed_role(op, change.host) == change.role
-            and change.role not in possible
-            and (
-                not change.was_ever_possible
-                or (bool(previous) and listed_role(previous or {}, change.host) in possible)
-            )
-        )
-
-    def is_ready(self, change: Change, stopped: Collection[str]) -> bool:
-        roles = self.roles_if({change.host: {change.role}})
-        return (
-            all(roles.majorities(change.listed_by))
-            and set(roles.voters) <= {*change.listed_by, *stopped, *(roles.removed - {change.host})}
-            and (change.has_ok or not change.was_possible)
-        )
-
-    def decide(self, name: str) -> Members:
-        change, names = self.changes[name], list(self.changes)
-        dropped = {
-            other: replace(one, outcome="dropped")
-            for other, one in self.those("undecided").items()
-            if one.host == change.host and names.index(other) < names.index(name)
-        }
-        changes = self.changes | dropped | {name: replace(change, outcome="decided")}
-        return replace(self, decided=self.decided | {change.host: change.role}, changes=changes)
+@lru_cache(maxsize=4)
+def changes(case: Case) -> Changes:
+    return Changes(case)

@@ -58,7 +58,7 @@ def exit_code(command: str) -> object:
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, '"valid":', '"valid":-'), "campaign.jsonl:"),
         (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"story":1'), "campaign.jsonl:"),
-        (COMPARE, ("night/campaign.toml", r'(\[\[settings]]\s+name = ")', r"\1x"), "this plan does not have"),
+        (COMPARE, ("night/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "this plan does not have"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),
         (FAILOVER, ("failover/failover.json", "{", '{"a":' + DEEP), "nested too deep"),

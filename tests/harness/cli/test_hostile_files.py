@@ -9,11 +9,10 @@ import resource
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO
 
 import pytest
 
-from onethrone.checker.history import History, Op, encode, read
+from onethrone.checker.history import Op, encode, read
 from onethrone.harness.common import files
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -145,34 +144,14 @@ def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("line", [b"\0" * 1000, b"\n" * 1000, b'{"index":0}\n' * 100], ids=["nul", "empty", "same"])
-def test_a_small_file_that_unpacks_to_gigabytes_is_refused(called: Command, tmp_path: Path, line: bytes) -> None:
+def test_a_small_file_that_unpacks_to_far_more_is_refused(called: Command, saved_run: Path, tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl.gz"
-    path.write_bytes(gzip.compress(line * 1000) * 2000)  # a file of gzip may have many members
+    notes = (Op(index, 0, "controller", "info", "note", {"text": "x" * 10**6}) for index in range(1, 100))
+    path.write_bytes(b"".join(gzip.compress(encode(op)) for op in (next(iter(read(saved_run))), *notes)))
     assert path.stat().st_size < 10 << 20
     done = called("check", path, deadline_s=60)
     assert done.code == 254
     assert "expands to more than 200 times its size" in done.stderr
-
-
-def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    ops = [Op(n, n, "controller", "info", "note", os.urandom(40).hex()) for n in range(20_000)]
-    text = b"".join(map(encode, ops)) + b'{"cut'
-    (tmp_path / "history.jsonl").write_bytes(text)
-    (tmp_path / "history.jsonl.gz").write_bytes(gzip.compress(text))
-    unpacked = 0
-    read_of_history = History._read
-
-    def counted(history: History, file: IO[bytes], size: int) -> bytes:
-        nonlocal unpacked
-        data = read_of_history(history, file, size)
-        unpacked += len(data)
-        return data
-
-    assert read(tmp_path / "history.jsonl").last() == ops[-1]
-    monkeypatch.setattr(History, "_read", counted)
-    assert read(tmp_path / "history.jsonl.gz").last() == ops[-1]
-    assert unpacked == len(text)
 
 
 # ---- nothing in it ---------------------------------------------------------------------------------------------------

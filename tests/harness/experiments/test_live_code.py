@@ -149,7 +149,10 @@ def test_a_run_that_moved_with_its_project_finds_the_code_there(project: Path, t
 def test_the_test_in_a_pack_runs_its_copy_and_says_so(project: Path, options: Any) -> None:
     shrunk(run := failed(options))
     shutil.copytree(run, "small/runs/1/now")
-    search = shrink_file.ShrunkOnHosts("unique-leader", "", 3, 1, 1, [], "runs/1/now", 1, 1, 3, 3, 3, 1.0, whole=True)
+    case = shrink_file.Case("unique-leader", folder=".", run="runs/1/now")
+    search = shrink_file.ShrunkOnHosts(
+        "unique-leader", "", 3, 1, 1, [], "runs/1/now", 1, 1, 3, 3, 3, 1.0, whole=True, cases=[case]
+    )
     shrink_file.save(search, Path("small"))
     fix(project)
     with pytest.warns(UserWarning, match="runs the copy"):

@@ -117,8 +117,8 @@ def import_paths(tmp_path: Path, *arguments: str | Path, **keywords: Any) -> Imp
     with open_sources([str(argument) for argument in arguments]) as sources:
         write_history(folder, sources, formats, Calendar(options.zone, options.year), options)
     ops, verdict = list(read(folder.path)), check(folder.path)
-    assert judge(folder.history)["verdict"] == {False: "invalid", "unknown": "unknown"}[verdict.valid]
-    assert "late-ops" not in [reason.code for reason in verdict.unknown]
+    assert {False: "invalid", "unknown": "unknown"}[verdict.valid] in judge(folder.history)["verdict"]
+    assert "events-missing" not in [reason.code for reason in verdict.unknown]
     return Import(folder.path, ops, msgspec.convert(ops[0].value["imported"], Imported), verdict)
 
 

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.history import ordered, read
-from onethrone.checker.parsing import parse_value
-from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.facts.conditions import certain_majority
+from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.loading import load
+from onethrone.checker.history import read
 from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
@@ -168,7 +168,7 @@ def test_the_convergence_bound_is_stated_as_the_checker_computes_it() -> None:
         for name, number in names.items():
             stated = re.sub(rf"\b{name}\b", str(number), stated)
         assert re.fullmatch(r"[\d +*]+", stated)
-        assert sum(_product(term) for term in stated.split("+")) * MS == bound_ns(run)
+        assert sum(_product(term) for term in stated.split("+")) * MS == run.convergence_ns
 
 
 def _product(term: str) -> int:
@@ -261,32 +261,19 @@ def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_kn
     view = build(path, VALID)
     columns, hosts = view["data"]["connectivity"], [h["name"] for h in view["data"]["hosts"]]
     changes = list(zip(expand(columns["t"]), expand(columns["a"]), expand(columns["l"]), strict=True))
-    cluster = run = None
-    compared = 0
-    ops = [op for op in ordered(read(path)) if not isinstance(op.process, int)]
-    for op, after in zip(ops, [*ops[1:], None], strict=True):
-        if not parse_value(op, run):
-            continue
-        if isinstance(op.value, RunOp):
-            run = op.value
-            cluster = ClusterState(run)
-            continue
-        assert cluster is not None
-        cluster.feed(op)
-        if after is not None and after.time // 1000 <= cluster.now // 1000:
-            continue  # the columns tell what holds after all ops of a microsecond
-        compared += 1
-        levels = {atom: level for t, atom, level in changes if t <= cluster.now // 1000}
+    table = load(read(path))
+    for time in {op.time for op in table.events}:
+        levels = {atom: level for t, atom, level in changes if t <= time // 1000}
         shown = {
             (columns["atoms"][a][0], *(hosts[h] for h in columns["atoms"][a][1:])): level
             for a, level in levels.items()
             if level
         }
-        assert shown == dict.fromkeys(cluster.possible, 1) | dict.fromkeys(cluster.sure, 2)
-        majority = [m for t, m in columns["majority"] if t <= cluster.now // 1000]
-        healthy = cluster.majority
-        assert (majority[-1] if majority else None) == (None if healthy is None else sorted(map(hosts.index, healthy)))
-    assert compared > 1
+        effects = {tuple(filter(None, fact[:3])): extent for fact, extent in table.rows(*EFFECTS) if time in extent.may}
+        assert shown == {atom: 2 if time in extent.recorded else 1 for atom, extent in effects.items()}
+        majorities = [None, *(m for t, m in columns["majority"] if t <= time // 1000)]
+        healthy = certain_majority(table).at(time)
+        assert majorities[-1] == (sorted(map(hosts.index, healthy.hosts)) if healthy and not healthy.gray else None)
 
 
 def test_a_page_limits_messages_and_takes_first_those_around_a_violation_then_those_of_elections(

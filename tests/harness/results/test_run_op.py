@@ -8,7 +8,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.promises import convergence, stepping_down
 from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
@@ -45,8 +44,8 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
         silent = msgspec.convert({**value, "bounds": {}}, RunOp)
         assert stated.bounds.convergence_s is not None
         assert stated.bounds.stepping_down_s is not None
-        assert convergence.bound_ns(stated) == convergence.bound_ns(silent)
-        assert stepping_down.bound_ns(stated) == stepping_down.bound_ns(silent)
+        assert stated.convergence_ns == silent.convergence_ns
+        assert stated.stepping_down_ns == silent.stepping_down_ns
 
 
 @pytest.mark.parametrize(
@@ -110,7 +109,7 @@ def test_without_clients_durability_is_not_judged() -> None:
         PromiseClaim("stepping-down", "reported", 2.0, why="it never does"),
     ]
     value = run_value("x", 0, system, THREE)
-    assert value["unjudged"] == ["stepping-down", "durability", "availability"]
+    assert value["unjudged"] == ["stepping-down", "durability", "availability", "catch-up"]
     assert value["why"]["durability"] == "claimless has no client that could write and read"
     assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 1.0}
 

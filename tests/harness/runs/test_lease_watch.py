@@ -11,12 +11,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.schema import LeaseTerms, RunOp
+from onethrone.checker.history import Op
+from onethrone.checker.leases.watch import TakeoverWatch
+from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import Text
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.lease_watch import LeaseWatch
+from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.nemesis.faults import Fault, resolve
 
 LEASE = LeaseTerms("etcd", duration_s=3, takeover_s=6, grace_s=3)
@@ -41,11 +43,15 @@ class World(Recorder):
         self.tick = -100
         """Tenths of a second."""
         ensemble = {host: {"sid": sid, "role": "candidate"} for sid, host in enumerate(CANDIDATES, 2)}
-        value = {"settings": {}, "ensemble": {"s": {"sid": 1}} | ensemble, "bounds": {"convergence_s": 6, "boot_s": 3}}
-        run = msgspec.convert(value | {"unjudged": unjudged} | more, RunOp)
+        value = {
+            "settings": {},
+            "ensemble": {"s": {"sid": 1}} | ensemble,
+            "bounds": {"convergence_s": 6, "stepping_down_s": 6, "boot_s": 3},
+        }
+        run = value | {"unjudged": unjudged, "lease": msgspec.to_builtins(LEASE)} | more
         self.progress = Lines()
         self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
-        self.watch = LeaseWatch(self, self.monitor, run, LEASE)
+        self.watch = RunWatch(TakeoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
         self.acts: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
         """From when to when each candidate acts, five times a second."""
         for host in HOSTS:
@@ -76,12 +82,12 @@ class World(Recorder):
 
     def step(self, step: str, **more: Any) -> None:
         self.note("nemesis", "invoke", "fault", self.fault.value(step))
-        self.note("nemesis", "ok", "fault", self.fault.value(step) | more)
+        self.note("nemesis", "ok", "fault", self.fault.value(step) | {"evidence": {"s": {"rules": 1}}} | more)
 
     def wait(self) -> tuple[str, int]:
         """How a wait ends, and in which second."""
         while not (outcome := self.watch.outcome()):
-            assert self.tick < 2000, "it waits for ever"
+            assert self.tick < 4000, "it waits for ever"
             self.until((self.tick + 1) / 10)
         return outcome, round(self.tick / 10)
 
@@ -97,7 +103,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     ("old_stops_s", "new_begins_s", "end"),
     [
         (2, 4, ("converged", 5)),
-        (FOREVER, 4, ("bound", 8)),
+        (FOREVER, 4, ("bound", 7)),
         (FOREVER, FOREVER, ("bound", 6)),
         (2, FOREVER, ("bound", 11)),
     ],
@@ -194,7 +200,7 @@ def test_an_overlap_for_good_is_waited_out_only_once(world: World) -> None:
     assert world.wait() == ("converged", 6)
     world.acts["c"] = (6, FOREVER)
     world.until(7)
-    assert world.wait() == ("bound", 12), "a new one counts"
+    assert world.wait() == ("bound", 11), "a new one counts"
 
 
 @pytest.mark.parametrize(("stops_s", "end_s"), [(1, 2), (FOREVER, 5)])
@@ -221,6 +227,20 @@ def test_the_takeover_is_awaited_from_the_return_of_the_store_and_a_back_off(
     assert world.wait() == end
 
 
+@pytest.mark.parametrize(("calm_s", "waits_s"), [(0, 28), (300, 9)])
+def test_a_back_off_outlasts_a_wait_and_is_forgotten_in_the_end(world: World, calm_s: int, waits_s: int) -> None:
+    world.start("partition", "store")
+    world.until(24)
+    world.step("stop")
+    world.until(24 + calm_s)
+    world.report("c", "started")
+    outcome, since_s = world.wait()
+    world.acts = {}
+    world.report("a", "stopped")
+    assert outcome == "converged"
+    assert world.wait() == ("bound", since_s + waits_s)
+
+
 def test_candidates_in_a_crash_loop_do_not_prolong_a_wait_for_ever(world: World) -> None:
     world.acts = {}
     world.until(2)
@@ -228,7 +248,7 @@ def test_candidates_in_a_crash_loop_do_not_prolong_a_wait_for_ever(world: World)
         for host in CANDIDATES:
             world.report(host, "started")
         world.until(world.tick / 10 + 1)
-    assert world.tick / 10 == 6 + 3 + 9
+    assert world.tick / 10 == 15, "the first restart, at 2 s, one boot, and the clock"
 
 
 def test_the_progress_says_who_acts(world: World) -> None:
@@ -320,14 +340,12 @@ def test_only_the_next_fault_waits_for_a_candidate_that_is_not_ready(
     assert ("`ready` still fails on b; going on" in world.progress.lines) is (end_s == LEASE.takeover_s)
 
 
-@pytest.mark.parametrize(("new_begins_s", "late_s"), [(2.5, []), (7, [4, 7]), (FOREVER, [4, 10])])
+@pytest.mark.parametrize(("new_begins_s", "late_s"), [(2.5, []), (7, [4, 7]), (FOREVER, [4, 9])])
 def test_a_fast_run_is_late_from_its_fast_bound_until_a_takeover_or_the_users_own_bound(
     tmp_path: Path, new_begins_s: float, late_s: list[int]
 ) -> None:
     fast = {"convergence_s": 6, "stepping_down_s": 6, "takeover_s": 3}
-    with contextlib.closing(
-        World(tmp_path / "history.jsonl", lease=msgspec.to_builtins(LEASE), fast_bounds=fast)
-    ) as world:
+    with contextlib.closing(World(tmp_path / "history.jsonl", fast_bounds=fast)) as world:
         world.acts = {"a": (0, 1), "b": (new_begins_s, FOREVER)}
         world.start("partition", "acting")
         times_s = []

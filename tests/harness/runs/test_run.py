@@ -113,7 +113,7 @@ def test_the_verdict_comes_out_the_same_from_the_bare_history(minute: Path) -> N
 def test_a_leader_that_never_steps_down_is_found(tmp_path: Path) -> None:
     """`test_run_openssh.py` runs the correct server under the same schedule.
 
-    Such a leader answers no final read, and the run waits half of `collect_s` for it.
+    Such a leader answers no final read, and the run waits up to `collect_s` for it.
     """
     plan = tmp_path / "plan.toml"
     plan.write_text("[hosts]\nmake = 'lab:3'\n[workload]\nworkers = 1\nrate_per_s = 0.1\n[time]\ncollect_s = 20\n")

@@ -57,7 +57,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert all(bug.origin and bug.description.endswith(".") for bug in planted)
     promises = {bug.promise for bug in planted}
     judged = catalog.promises_of(AMONG_SERVERS)
-    assert promises == {name for name, promise in judged.items() if not promise.opt_in} - {"gray-failures"}
+    assert promises == {name for name, promise in judged.items() if not promise.opt_in} - {"gray-failures", "catch-up"}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:

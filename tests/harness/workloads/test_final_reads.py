@@ -131,3 +131,17 @@ def test_an_empty_list_proves_nothing_while_no_other_request_works(run: Run, mon
     run.replicas.leader, run.replicas.listing = "", lambda host: set()
     assert list(run.finish()) == [*HOSTS]
     assert run.final_reads() == {}
+
+
+def test_a_list_that_does_not_count_yet_is_recorded_all_the_same(run: Run) -> None:
+    run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
+    run.finish()
+    assert [op.value for op in read(run.path) if (op.f, op.type) == ("read-all", "info")][-1] == [[1, 1]]
+
+
+def test_a_refused_connection_is_a_recorded_try(run: Run) -> None:
+    def refuse(_: str) -> Session:
+        raise ConnectionRefusedError
+
+    FinalReads(["n1"], run.operations, refuse, "n1", leader_reads=True).run(1)
+    assert {(op.server, op.type) for op in read(run.path) if op.f == "read-all"} == {("n1", "invoke"), ("n1", "info")}

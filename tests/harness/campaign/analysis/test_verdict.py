@@ -81,6 +81,12 @@ def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the
     assert "failover" not in verdict(CANARY, gentle, PASSED, over(), plan=chosen).sentence
 
 
+def test_a_campaign_that_asks_for_changes_of_members_needs_one_in_all_its_runs() -> None:
+    refused, changed = counted(make_job(7), valid=1, without_change=1), counted(make_job(8), valid=1, with_change=1)
+    assert verdict(CANARY, refused, PASSED, over()).valid == "unknown"
+    assert verdict(CANARY, refused, changed, over()).valid is True
+
+
 def test_known_limits_stand_in_the_first_line_of_a_valid_campaign() -> None:
     limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
     result = verdict(CANARY, PASSED, limited, over())

@@ -75,7 +75,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1")
     assert "n1 cannot do delay: its kernel has no netem" in err
-    assert "etcd: the campaign cannot test the promises votes, stored" in err
+    assert "etcd: the campaign cannot test the promises votes and stored" in err
     night = Path("results/latest")
     first_screen = (night / "report.html").read_text().partition("</header>")[0]
     for output in (out, first_screen, markdown(read_results(night)), (night / "junit.xml").read_text()):
@@ -111,7 +111,7 @@ def test_a_dry_run_lists_the_faults_and_the_promises_of_a_system_file(capsys: Ca
     assert {"step-down"} <= thing["left_out"].keys() - thing["fault_sets"]["all"]
     assert thing["judged"] == ["unique-leader", "no-crash"]
     assert thing["unjudged"]["durability"] == "thing does not claim it"
-    assert thing["unjudged"]["epochs"] == "a system file cannot provide the data for it"
+    assert thing["unjudged"]["evidence"] == "a system file cannot provide the data for it"
 
 
 @pytest.mark.parametrize(

@@ -283,7 +283,8 @@ def live_view(script: Script, folder: Path, at_s: float) -> str:
     [
         (scripts.overlap(), 25, ["n2 acting token 1", "n3 waiting", "n1 store", "lease n2 acts", "no overlap seen"]),
         (scripts.overlap(), 31, ["lease n2 and n3 act", "1 overlap seen"]),
-        (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 overlap seen"]),
+        (scripts.overlap(), 70, ["n2 waiting", "lease n3 acts", "1 suspected"]),
+        (Script().acts("n2", 3, 9).add(38, "controller", "phase", {"phase": "everyone"}), 38, ["no overlap seen"]),
         (scripts.valid(), 28, ["lease nobody acts"]),
         (scripts.valid(), 80, ["lease n4 acts", "no overlap seen · 3 leaderships"]),
         (Script().acts("n2", 3, 9).kill("n2", 10, 20).add(10.1, "n2", "act", {}), 15, ["n2 down", "nobody acts"]),

@@ -54,7 +54,10 @@ class Bench:
         self.elect("n2")
         addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
         path = folder / "schedule.json"
-        self.nemesis = LiveNemesis(live_faults, path, self.send, addresses, self.recorder, self.monitor, progress, self)
+        watch: Any = self
+        self.nemesis = LiveNemesis(
+            live_faults, path, self.send, addresses, self.recorder, self.monitor, progress, watch
+        )
 
     def report(self, host: str, f: str, value: dict[str, Any]) -> None:
         self.monitor.report(host, f, value, controller_ns=time.monotonic_ns())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from onethrone.checker.history import Op, ReorderBuffer
+from onethrone.checker.history import Op, ordered
 from onethrone.harness.runs.servers.intake import ReportOrder
 
 MS = 1_000_000
@@ -14,13 +14,12 @@ MS = 1_000_000
 @given(st.lists(st.tuples(st.integers(0, 50), st.integers(-20, 20)), max_size=10))
 @example([(27, 6), (46, 3), (33, -1)])  # of NATS: a line, the stop, and a last line that made a good run unknown
 def test_lines_that_come_after_later_reports_are_sorted_as_the_host_wrote_them(reports: list[tuple[int, int]]) -> None:
-    lines, history = ReportOrder(), ReorderBuffer()
+    lines, history = ReportOrder(), []
     for index, (true_ms, off_ms) in enumerate(reports):
         time, error = lines.insert(true_ms * MS, (true_ms + off_ms) * MS, 20 * MS)
         assert abs(time - true_ms * MS) <= error
-        history.push(Op(index, time, "n1", "info", "state", host_time=true_ms * MS))
-    assert [op.host_time for op in history.pop_all()] == sorted(true_ms * MS for true_ms, _ in reports)
-    assert not history.late
+        history.append(Op(index, time, "n1", "info", "state", host_time=true_ms * MS))
+    assert [op.host_time for op in ordered(history)] == sorted(true_ms * MS for true_ms, _ in reports)
 
 
 def test_a_line_whose_clock_was_set_by_an_hour_moves_no_other_report() -> None:

@@ -158,15 +158,16 @@ def test_only_an_exit_before_a_server_first_joins_is_no_crash(
     assert run.order.end_fields().get("setup_exits") == counted
 
 
-def test_the_first_exit_of_a_service_after_the_set_up_is_an_op(tmp_path: Path) -> None:
+def test_the_exits_and_restarts_of_a_service_after_the_set_up_are_ops(tmp_path: Path) -> None:
     run, event = Run(tmp_path), {"event": "stopped", "how": "exit", "code": 1, "restarts": True}
     run.order.on_event("n4", event)
     run.order.end_setup(run.recorder, run.run_op)
     run.recorder.note("controller", "info", "phase", {"phase": "calm"})
     for _ in range(2):
+        run.order.on_event("n4", {"event": "service-started"})
         run.order.on_event("n4", event)
     run.recorder.close()
-    assert [op.f for op in read(run.path)] == ["run", "phase", "service-exited"]
+    assert [op.f for op in read(run.path)] == ["run", "phase", "service-exited", "service-started", "service-exited"]
 
 
 @pytest.mark.parametrize(
@@ -235,8 +236,10 @@ def test_services_start_in_order_have_names_and_are_restarted(tmp_path: Path) ->
     result = onethrone(*SERVED, "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
     assert result.returncode in (0, 2), result.stderr
     run = latest_run(tmp_path)
-    first, *_, end = read(run)
-    assert list(first.value["ensemble"]) == list(HOSTS)
+    first, *ops, end = read(run)
+    users = {one["name"]: one["used_by"] for one in first.value["ensemble"].values() if one["role"] == "service"}
+    assert users == {"store": ["n1"], "setup": ["n4"]}
+    assert [op.value for op in ops if op.f == "connected"] == [{"host": "n1", "to": "n4"}]
     assert end.value["complete"], end.value
     assert end.value["setup_exits"] == {"n2": 1}
     store = {"host": "n4", "exits": 1, "restarted": True, "last_line": "told to go"}

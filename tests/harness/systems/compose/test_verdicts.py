@@ -75,7 +75,7 @@ def run_op() -> dict[str, Any]:
 
 
 def members() -> list[str]:
-    return [server["system"] for server in run_op()["ensemble"].values()]
+    return [server["system"] for server in run_op()["ensemble"].values() if server["role"] != "service"]
 
 
 def acknowledged() -> int:

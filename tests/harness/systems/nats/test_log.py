@@ -210,7 +210,8 @@ def test_a_vote_that_vanishes_within_its_term_is_seen() -> None:
 
 def test_the_vote_of_the_term_before_is_not_taken_for_one_of_the_new_term() -> None:
     """Up to 2.12.5 a candidate writes the new term first, and then its own vote."""
-    assert watched(file(1, N2), file(2, N2), file(2, N1)) == [GrantedEpoch(1, N2), GrantedEpoch(2, N1)]
+    assert watched(file(1, N2), file(2, N2), file(2, N1)) == [GrantedEpoch(2, N1)]
+    assert watched(file(1, N2), file(2, N2), file(5)) == [GrantedEpoch(5, None)], "a read missed its own vote"
 
 
 def test_a_file_that_is_just_written_reports_nothing_and_one_that_stays_empty_has_lost_all() -> None:

@@ -22,7 +22,7 @@ step_down = "echo resigned"
 start = '''
 until test -s init.out; do sleep 0.05; done
 test -s db/epoch || cp init.out db/epoch
-test {host} = n3 && echo 6 > db/epoch
+test {host} = n1 && echo 6 > db/epoch
 echo "leader is n1 in epoch $(cat init.out)"; exec sleep 600'''
 
 [settings]
@@ -40,11 +40,11 @@ epoch = '(?P<epoch>\d+)'
 stored = "always"
 convergence = "60s"
 """
-"""The servers learn their epoch from `init`, and n3 stores another one."""
+"""The servers learn their epoch from `init`, and the leader stores another one."""
 FAULTS = (
     Fault("f1", "step-down", 0.2, 0.1, "leader"),
     Fault("f2", "disk-full", 0.2, 0.1, "leader"),
-    Fault("f3", "kill", 0.6, 0.2, "followers"),
+    Fault("f3", "kill", 0.6, 0.2, "all"),
 )
 
 
@@ -71,8 +71,8 @@ def test_an_initialized_cluster_steps_down_fills_its_disk_and_has_its_disks_comp
     folder = latest_run(tmp_path / "results")
     assert sorted(op.f for op in faults(folder, "ok")) == ["disk-full", "kill", "step-down"]
     stored = {op.process: op.value["accepted_epoch"] for op in read(folder) if op.f == "stored"}
-    assert stored == {"n2": 7, "n3": 6}
-    assert ("epoch-not-stored", ["n3"]) in [(found.code, found.servers) for found in check(folder).violations]
+    assert stored == {"n1": 6, "n2": 7, "n3": 7}
+    assert {(one.code, *one.servers) for one in check(folder).violations} == {("epoch-not-stored", "n1")}
 
 
 def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_accuses_nobody(tmp_path: Path) -> None:
@@ -120,3 +120,24 @@ def test_an_exit_by_design_is_restarted_and_any_other_breaks_no_crash(tmp_path: 
     assert (result.returncode, crashed) == (1, [["n3"]]), result.stdout + result.stderr
     assert all(text in verdict.summary for text in ("SIGSEGV", "panic: nil map", "by design"))
     assert sorted(str(op.process) for op in read(folder) if op.f == "started") == ["n1", "n2", "n2", "n3"]
+
+
+FAILS_TO_START = r"""
+detect_s = 0.5
+start = '''
+echo >> starts
+case {host}-$(wc -l < starts) in *-1|n2-3) ;; *) echo "bad snapshot"; exit 1;; esac
+echo "leader is n1"; exec sleep 600'''
+patterns = { follows = 'leader is (?P<leader>\w+)', leads = 'leader is {id}' }
+claims.convergence = "6s"
+"""
+"""After a kill, n2 fails to start once, and n3 always."""
+
+
+def test_a_server_that_exits_while_it_rejoins_is_restarted_and_must_come_up(tmp_path: Path) -> None:
+    (tmp_path / "toy.toml").write_text(FAILS_TO_START)
+    (tmp_path / "faults.toml").write_text('fault = [{ kind = "kill", targets = "followers", for = "0.1s" }]')
+    options = ("--system", tmp_path / "toy.toml", "--schedule", tmp_path / "faults.toml")
+    result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path / "results")
+    violations = check(latest_run(tmp_path / "results")).violations
+    assert [(one.code, one.servers) for one in violations] == [("cannot-start", ["n3"])], result.stdout + result.stderr

@@ -17,7 +17,14 @@ from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import signature_of
-from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState, UnreadableLine
+from onethrone.harness.systems.reports import (
+    GrantedEpoch,
+    LogParser,
+    ReportedError,
+    StateReport,
+    StoredState,
+    UnreadableLine,
+)
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet, problems
@@ -42,6 +49,12 @@ leads = { when = "role == 'leads'", epoch = "term" }
 follows = { when = "role == 'follows'", leader = "leader", epoch = "term" }
 no_leader = { when = "role == 'candidate'" }
 votes = { leader = "vote", epoch = "term" }
+"""
+STORED = r"""
+[stored]
+command = "cat state"
+epoch = 'term (?P<epoch>\d+)'
+votes = 'term (?P<epoch>\d+) for (?P<leader>\w+)'
 """
 CLAIMS = '[claims]\nunique-leader = "always"\nvotes = "always"\nconvergence = "3s"\nstepping-down = "2s"\n'
 WAYS = {"log": LOG, "poll": POLL, "both": LOG + POLL}
@@ -256,6 +269,58 @@ def test_a_record_that_is_cut_off_lowers_no_stored_epoch(tmp_path: Path, disk: s
         system(tmp_path, LOG, "[stored]\ncommand = 'cat wal'\nepoch = 'term (?P<epoch>[0-9]+)'").server("n2").parser()
     )
     assert parse(parser, PREFIX + json.dumps({"stored": disk})) == [StoredState(accepted_epoch=epoch)]
+
+
+@pytest.mark.parametrize(
+    ("disk", "vote"),
+    [
+        ("term 4 for n3", GrantedEpoch(4, "n3")),
+        ("term 4", GrantedEpoch(4, None)),
+        ("term 4 for None", GrantedEpoch(4, None)),
+        ("term 4 for stranger", None),
+        ("no such file", None),
+    ],
+)
+def test_a_disk_can_show_that_it_holds_no_vote(tmp_path: Path, disk: str, vote: GrantedEpoch | None) -> None:
+    parser = system(tmp_path, LOG, STORED).server("n2").parser()
+    (stored,) = parse(parser, PREFIX + json.dumps({"stored": disk}))
+    assert isinstance(stored, StoredState)
+    assert stored.granted == vote
+
+
+@pytest.mark.parametrize(
+    ("claim", "last_line", "disk", "expected"),
+    [
+        ("epochs", "", "term 0", {"epoch-decreased"}),
+        ("epochs", "votes n3 2", "term 0", {"epoch-decreased"}),
+        ("epochs", "votes n3 2", "term 1", set()),
+        ("stored", "", "term 1", {"vote-not-stored"}),
+        ("stored", "votes n3 2", "term 1 for n3", set()),
+        ("unique-leader", "", "term 0", set()),
+    ],
+)
+def test_a_restarted_leader_is_held_to_its_term_and_not_to_its_last_line(
+    tmp_path: Path, claim: str, last_line: str, disk: str, expected: set[str]
+) -> None:
+    thing = system(tmp_path, LOG, STORED, f'[claims]\n{claim} = "always"')
+    story = Story(3, **run_value("thing", 1, thing, Ensemble(NODES)))
+    story.drop("state", at=0.15)
+    story.stopped("n3", at=2)
+    story.started("n3", at=3)
+    restart = [(1.99, last_line), (2.9, PREFIX + json.dumps({"stored": disk})), (3, STARTED), (3.1, disk)]
+    sids = {host: node.sid for host, node in NODES.items()}
+    parsers = {host: thing.server(host).parser() for host in NODES}
+    for at, host, line in [*FIRST, *((at, "n3", line) for at, line in restart)]:
+        for report in parsers[host].parse(line):
+            if isinstance(report, StateReport):
+                story.add(host, "info", "state", report.value(sids[host], sids), at=at)
+            elif isinstance(report, StoredState):
+                story.add(host, "info", "stored", report.value(sids), at=at)
+    story.end(at=4)
+    judged = story.check(tmp_path)
+    assert {violation.code for violation in judged.violations} == expected
+    assert claim not in {reason.promise for reason in judged.unknown}
+    assert judged.untestable.claimable.keys() & {"votes", "evidence", "leader-history"} == {"votes"}
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------------------
@@ -477,7 +542,7 @@ def test_the_verdict_is_true_in_each_way(tmp_path: Path, way: str, events: list[
 @pytest.mark.parametrize("way", ["poll", "both"])
 def test_a_leader_whose_status_shows_nothing_while_it_is_cut_off_is_not_acquitted(tmp_path: Path, way: str) -> None:
     confused = (2.5, "n3", "[confused]")
-    assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported", "not-tested"}
+    assert codes(verdict(tmp_path, way, *FAILOVER, confused)) == {"not-reported"}
     assert verdict(tmp_path, way, *FAILOVER, confused, (3.5, "n3", "candidate")).valid is True
 
 

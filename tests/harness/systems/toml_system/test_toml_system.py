@@ -227,7 +227,7 @@ read = "x"
 [claims]
 unique-leader = "10s"
 convergence = "soon"
-epochs = "always"
+evidence = "always"
 unique = "always"
 [files]
 "../x" = "1"
@@ -243,7 +243,7 @@ unique = "always"
         '12: [claims] unique-leader: needs "always" or "strict" or "durable", not \'10s\'',
         "12: [claims] unique-leader: needs a group epoch in [patterns] leads, to show what a server leads",
         "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
-        "14: [claims] epochs: needs a plug-in: patterns cannot provide the data to judge it",
+        "14: [claims] evidence: needs a plug-in: patterns cannot provide the data to judge it",
         "15: [claims] unique: there is no such promise (did you mean unique-leader?)",
         "16: files: needs names below the working directory, not '../x'",
     ]

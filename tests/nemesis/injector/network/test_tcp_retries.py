@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.nemesis.injector.network.tcp_retries import LINES_MAX, long_backoffs
+from onethrone.nemesis.injector.network.tcp_retries import long_backoffs
+from onethrone.nemesis.injector.server.sockets import LINES_MAX
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.server import children
 from onethrone.nemesis.injector.server.processes import ServerProcess, check_definition
 from tests.support.injectors import wait_for
 
@@ -53,3 +55,46 @@ def test_only_an_exit_by_design_is_followed_by_a_restart(
 def test_the_last_lines_begin_with_the_panic_and_lack_our_own(tmp_path: Path) -> None:
     stopped, _ = run_until_exit("echo 'panic: nil map'; seq 100; echo 'onethrone> {}'; exit 2", tmp_path)
     assert stopped["last_lines"] == ["panic: nil map", "97", "98", "99", "100"]
+
+
+CHILD = """
+import os, socket, time
+listener = {listens} and socket.create_server(("127.0.0.1", 0))
+open("ready", "w").close()
+while not os.path.exists("go"):
+    time.sleep(0.01)
+os.kill(os.getpid(), {number})
+"""
+
+
+@pytest.mark.parametrize(
+    ("listens", "number", "parent_exits", "is_reported"),
+    [(True, 6, False, True), (False, 6, False, False), (True, 15, False, False), (True, 6, True, False)],
+)
+def test_a_child_that_served_and_failed_is_reported_unless_the_server_exits_with_it(
+    listens: bool, number: int, parent_exits: bool, is_reported: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The parent never reaps it, so every kernel has its status."""
+    monkeypatch.setattr(children, "SCAN_S", 0)
+    argv = ["sh", "-c", 'ulimit -c 0; "$0" -Sc "$1" & exec sleep 600', sys.executable]
+    definition = {"argv": [*argv, CHILD.format(listens=listens, number=number)], "cwd": str(tmp_path)}
+    events: dict[str, Any] = {}
+    server = ServerProcess(str(tmp_path), check_definition(definition), lambda f, **own: events.update({f: own}))
+
+    def has_exited() -> bool:
+        server.reap()
+        return "stopped" in events
+
+    list(server.start())
+    try:
+        wait_for((tmp_path / "ready").exists, "the child's start")
+        server.check_children()
+        (tmp_path / "go").touch()
+        wait_for(lambda: len(server.pids()) == 1, "the child's death")
+        server.check_children()
+        if parent_exits:
+            server.tree.signal(15)
+            wait_for(has_exited, "its exit")
+    finally:
+        list(server.end("kill"))
+    assert events.get("child-exited", {}).get("code") == (number if is_reported else None)

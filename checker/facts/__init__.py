@@ -1,0 +1,1 @@
+"""Turns a history into one table of facts.  Start at `table`, which has the model, and at `loading`, which fills it."""

@@ -1,0 +1,266 @@
+"""What the nemesis did, as facts (docs/judging.md, "Faults").
+
+The model.  The checker knows no fault by name.  Each op lists the fault's *effects*, and each effect is a fact:
+
+    down, paused                   the host's server does not run, or stands still
+    clock, disk, cpu, data, name   it runs with a bad clock, disk, CPU or data, or cannot look up its own name
+    drops, degraded, names         it receives nothing from its peer, has a bad link from it, or a wrong name for it
+    no-clients                     clients cannot rely on reaching the host
+    unknown                        an effect that this version does not know: it may do anything to the host
+
+The rules:
+
+1.  An effect may hold from the `invoke` that asks for it to the `ok` that ends it.  It surely holds from an `ok` to the
+    next `invoke` that would end it, provided that the fault is *verified*: the `ok` of its start has evidence.
+2.  A step that ends as `fail` did not happen.  One that ends as `info` leaves the old and the new effects in doubt.
+3.  A fault that met no packet, sync or lookup had no effect on links, disks or names.
+4.  Hosts know better.  After `healed`, the effects on that host are no longer sure.  A `started` ends a sure `down`.
+    A server that got our SIGTERM is `stopping`, and not yet down, until it exits.
+
+         start.invoke ---- start.ok ------------------- stop.invoke ---- stop.ok
+    may        |<--------------------------------------------------------->|
+    sure                      |<------------------------------>|
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from functools import cache, cached_property
+from itertools import compress, pairwise
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Fact
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.history import Op
+from onethrone.checker.schema import FaultOp, RunOp
+
+COUNTED = (*ON_LINKS, "disk", "name", "no-clients")
+"""The effects of which a host can tell that they met nothing."""
+
+
+class Step(NamedTuple):
+    """A start, a change or a stop.  `first` is its `invoke`, or else its answer."""
+
+    first: Op
+    answer: Op | None
+
+    @property
+    def outcome(self) -> str:
+        """The type of its answer.  No answer says as little as `info`."""
+        return "info" if self.answer is None else self.answer.type
+
+
+class Fault:
+    """One fault, from its `ops` other than those that arm it.  `reports` are the hosts' own: see rule 4.
+
+    Attributes:
+        name: Its id, such as "f3".
+        f: Its kind.
+        value: The value of its first op.
+        since: The time of that op, in ns.
+        until: When it was surely over, in ns.
+        started: The `ok` of its start, if it is verified.
+        stopped: The `ok` of its stop, if there is one.
+        effects: When each of its effects holds, even if it is small.
+    """
+
+    def __init__(self, ops: list[Op], run: RunOp, reports: list[Op]) -> None:
+        self._run = run
+        self.ops = ops
+        self.value: FaultOp = ops[0].value
+        self.name, self.f = self.value.fault, ops[0].f
+        self.since, self.until = ops[0].time, ops[-1].time if _is_over(ops) else FOREVER
+        self.steps = list(_steps(ops))
+        oks = [op for op in ops if op.type == "ok"]
+        self.started = next((op for op in oks if op.value.step == "start" and op.value.evidence), None)
+        self.stopped = next((op for op in oks if op.value.step == "stop"), None)
+        self.effects = self._follow_steps()
+        for report in reports[bisect_left(reports, self.since, key=attrgetter("latest")) :]:
+            if report.earliest > self.until:
+                break
+            self._apply_report(report, str(report.process))
+
+    @property
+    def disturbs_servers(self) -> bool:
+        """Whether it has an effect on a server or link.  A request, such as to step down, has none."""
+        return any(fact.kind in EFFECTS for fact in self.effects)
+
+    @cached_property
+    def met_nothing(self) -> bool:
+        """Whether its hosts say that it met no packet, sync or lookup, and it has no other effect."""
+        return not self.effects and (self._counted_nothing or bool(self.looked_up))
+
+    @cached_property
+    def looked_up(self) -> dict[str, list[str]]:
+        """By host, the names whose lookups it has met.  A host that does not say is missing."""
+        counts = {host: own for host, own in self._last_evidence.items() if "lookups" in own}
+        names = {host: own["looked_up"] for host, own in counts.items() if isinstance(own.get("looked_up"), dict)}
+        nothing: dict[str, list[str]] = {host: [] for host, own in counts.items() if own["lookups"] == 0}
+        return {host: list(own) for host, own in names.items() if own} | nothing
+
+    def longest_sync_s(self, host: str) -> float | None:
+        """Returns for how long it has held a sync of this host at most; None if the host does not say."""
+        longest_ms = self._last_evidence.get(host, {}).get("longest_ms")
+        return longest_ms / 1000 if isinstance(longest_ms, int | float) and 0 <= longest_ms < FOREVER else None
+
+    def pending(self, *outcomes: str) -> Intervals:
+        """Returns when a step waited for an answer of one of these types."""
+        steps = (step for step in self.steps if step.outcome in outcomes)
+        return Intervals((first.time, answer.time if answer else self.until) for first, answer in steps)
+
+    def fields(self, time: int) -> dict[str, Any]:
+        """Returns it as one of the `faults` of a violation at this time, in ns."""
+        answers = [op.type for op in self.ops if op.time <= time]
+        while answers[-1:] == ["fail"]:
+            del answers[-2:]
+        return {"fault": self.name, "f": self.f, "hosts": self.value.hosts, "surely": answers[-1:] == ["ok"]}
+
+    def _follow_steps(self) -> dict[Fact, Extent]:
+        """Applies rules 1 and 2."""
+        may = done = frozenset[Fact]()
+        changes = []
+        for first, answer in (step for step in self.steps if step.outcome != "fail"):
+            asked = self.listed_in(first)
+            changes.append((first.time, may | asked, done & asked))
+            if answer is not None:
+                if answer.value.effects not in (None, first.value.effects):  # what was verified counts
+                    asked = self.listed_in(answer)
+                after = (asked, asked) if answer.type == "ok" else (may | asked, done & asked)
+                changes.append((answer.time, *after))
+            _, may, done = changes[-1]
+        spans = list(pairwise([*(time for time, _, _ in changes), FOREVER]))
+
+        @cache
+        def extent(levels: tuple[tuple[bool, bool], ...], is_verified: bool) -> Extent:
+            may, done = (Intervals(compress(spans, holds)) for holds in zip(*levels, strict=True))
+            return Extent(done if is_verified else Intervals(), may, done)
+
+        return {
+            fact: extent(tuple([(fact in may, fact in done) for _, may, done in changes]), self._verifies(fact))
+            for fact in sorted({fact for _, may, _ in changes for fact in may})
+        }
+
+    def _verifies(self, fact: Fact) -> bool:
+        return self.started is not None and (fact.kind != "no-clients" or bool(self.value.cuts_clients))
+
+    def listed_in(self, op: Op) -> frozenset[Fact]:
+        """Returns the effects that the fault has if this op of it takes effect."""
+        value: FaultOp = op.value
+        if value.step == "stop":
+            return frozenset()
+        facts = set(parse_effects([{op.f: None}] if value.effects is None else value.effects, self._run))
+        is_old = self._run.client_timeout_s is None  # it only shows that a cut of clients has no effects
+        if self.value.cuts_clients or (is_old and not facts):
+            facts.update(Fact("no-clients", host) for host in self.value.hosts if host in self._run.ensemble)
+        if value.runs_ordinarily:
+            store = self._run.voters if self._run.lease else []  # it may expire leases by its wall clock
+            facts = {fact for fact in facts if fact.kind != "clock" or fact.host in store}
+        return frozenset(filter(self._was_met, facts))
+
+    @cached_property
+    def _last_evidence(self) -> dict[str, dict[str, Any]]:
+        evidence = (self.stopped.value.evidence if self.stopped else None) or {}
+        return {host: own if isinstance(own, dict) else {} for host, own in evidence.items()}
+
+    @cached_property
+    def _counted_nothing(self) -> bool:
+        counts = [(own.get("packets"), own.get("syncs"), own.get("lookups")) for own in self._last_evidence.values()]
+        return bool(counts) and all(0 in own for own in counts)
+
+    def _was_met(self, fact: Fact) -> bool:
+        """Applies rule 3."""
+        if fact.kind not in ("name", "names"):
+            return not (self._counted_nothing and fact.kind in COUNTED)
+        names = self.looked_up.get(fact.host)
+        lookups = [op.value.lookups for op in self.ops if op.value.lookups]
+        owners = {name: host for each in lookups for name, host in each.names.items()}
+        if not names or not all(name in owners for name in names):
+            return names != []
+        # A lookup that hangs may hold up the host's other links, and a stale address may lead to a third host.
+        spreads = fact.kind == "names" and any(each.answer not in ("nxdomain", "servfail") for each in lookups)
+        return spreads or (fact.peer or fact.host) in {owners[name] for name in names}
+
+    def _apply_report(self, report: Op, host: str) -> None:
+        """Applies rule 4."""
+        down = Fact("down", host)
+        sure, may, recorded = self.effects.get(down, Extent())
+        if report.f == "healed":
+            if report.value.faults is None or self.name in report.value.faults:
+                self._heal(report, host)
+        elif report.f == "started" and report.time in may - self.pending("ok"):
+            if (since := recorded.first_from(self.since)) > report.time:
+                return
+            rest = self._until_renewed(report)
+            over = rest.within(report.latest, FOREVER) if report.earliest >= since else Intervals()
+            self.effects[down] = Extent(sure - rest, may - over, recorded - rest.within(report.time, FOREVER))
+        elif report.f == "stopped" and report.value.asked == "stop" and report.time in may - recorded:
+            ((since, _),) = (may - recorded).overlapping(report.time, report.time + 1)
+            stopping = Intervals([(since, report.latest)])
+            self.effects[down] = Extent(sure, may - Intervals([(since, report.earliest)]), recorded)
+            self.effects[Fact("stopping", host)] = Extent.exactly(stopping)
+
+    def _heal(self, report: Op, host: str) -> None:
+        healed = self._until_renewed(report)
+        for fact, (sure, may, recorded) in self.effects.items():
+            if fact.host == host:
+                self.effects[fact] = Extent(sure - healed, may, recorded - healed)
+
+    def _until_renewed(self, report: Op) -> Intervals:
+        """The time from a report to the `ok` of the next step that surely began after it."""
+        renewals = (
+            answer.time
+            for first, answer in self.steps
+            if answer and answer.type == "ok"
+            if first.time > report.latest or (first.index > report.index and first.time >= report.time)
+        )
+        return Intervals([(report.earliest, next(renewals, FOREVER))])
+
+
+def parse_effects(effects: Iterable[dict[str, Any]], run: RunOp) -> Iterator[Fact]:
+    """Yields the facts of an op's `effects`, which `checker.facts.parsing` has validated."""
+    for effect in effects:
+        for kind, targets in effect.items():
+            if kind in ON_HOSTS and targets is not None:
+                yield from (Fact(kind, host) for host in targets)
+            elif kind in ON_LINKS and targets is not None:
+                yield from (Fact(kind, host, peer) for host in targets for peer in targets[host] if peer != host)
+                yield from (Fact("name", host) for host in targets if kind == "names" and host in targets[host])
+            else:
+                yield from (Fact("unknown", host) for host in run.ensemble)
+
+
+def find_faults(events: list[Op], run: RunOp) -> list[Fault]:
+    """Returns the faults of these sorted ops, in the order of their starts."""
+    active: dict[str, list[Op]] = {}
+    faults, reports = [], []
+    for op in events:
+        if op.process != "nemesis":
+            if op.f in ("healed", "started", "stopped"):
+                reports.append(op)
+        elif op.value.step != "arm":
+            if op.value.fault not in active:
+                faults.append(active.setdefault(op.value.fault, []))
+            active[op.value.fault].append(op)
+            if _is_over(active[op.value.fault]):
+                del active[op.value.fault]
+    reports.sort(key=attrgetter("latest"))
+    return [Fault(ops, run, reports) for ops in faults]
+
+
+def _is_over(ops: list[Op]) -> bool:
+    last = (ops[-1].value.step, ops[-1].type)
+    return last == ("stop", "ok") or (last == ("start", "fail") and len(list(_steps(ops))) == 1)
+
+
+def _steps(ops: list[Op]) -> Iterator[Step]:
+    invoke = None
+    for op in ops:
+        if op.type != "invoke":
+            yield Step(invoke or op, op)
+        elif invoke is not None:
+            yield Step(invoke, None)
+        invoke = op if op.type == "invoke" else None
+    if invoke is not None:
+        yield Step(invoke, None)

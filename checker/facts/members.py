@@ -1,0 +1,171 @@
+"""Who votes, as facts (docs/judging.md, "Changes of membership").
+
+`checker.membership` says which roles each host may have.  A quorum has to hold under every configuration that those
+allow, so the doubt is a fact of its own:
+
+    n4         add.invoke     follows     decided     remove.invoke     ok     decided
+    voter                                    |--------------------------------------|
+    undecided      |-------------------------|              |-----------------------|
+    outsider   ------------------------------|              |------------------------------>
+    joining        |-------------|
+    removed                                                              |----------------->
+
+`changing` holds while any change is undecided, even that of a learner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker.facts.fact import Doubt, Extent, Fact, Rows
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import VIOLATIONS_MAX, Reason
+from onethrone.checker.schema import Members, Reconfigure
+
+CONTRADICTED = "change-contradicted"
+VOTERS_UNCERTAIN = Reason("clock-error", "the hosts' clocks are too uncertain to tell who was a voter then")
+_ACTIONS = {"add-voter": "adding {}", "add-learner": "adding {}", "promote": "promoting {}", "remove": "removing {}"}
+
+
+class Changes:
+    """What became of the changes of members in a table.
+
+    Attributes:
+        membership: The roles after the last op.
+        invokes: The first op of each change, by its name.
+        decided: The names of the changes that took effect.
+        failed: The names of those that were refused.
+        roles: The facts at each instant, other than `joining`.
+        contradictions: From when on, in ns, nobody knows the voters, and why.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self.membership = Membership.of(table.run)
+        self.invokes: dict[str, Op] = {}
+        self.decided: set[str] = set()
+        self.failed: set[str] = set()
+        self.contradictions: list[tuple[int, Reason]] = []
+        self._refused: dict[str, Op] = {}
+        self._first_to_allow: dict[tuple[str, str], Op | None] = dict.fromkeys(self.membership.roles.items())
+        self._lists: dict[str, Members] = {}
+        self.roles = Timeline(self._replay(table))
+        if self.invokes and not self.membership.has_undecided:
+            self._compare_last_lists()
+
+    def _replay(self, table: Table) -> Iterator[tuple[int, frozenset[Fact]]]:
+        now = -FOREVER
+        yield now, frozenset(self._facts())
+        for op in table.events if table.ops("reconfigure") else ():
+            if type(op.value) is Members:
+                self._take_list(op, str(op.process), op.value)
+            elif type(op.value) is Reconfigure:
+                self._take_step(op, op.value)
+            elif op.f == "state" or not self.membership.has_undecided:
+                continue
+            now = max(now, op.time)
+            running = [host for host in table.run.ensemble if now not in table.when("stopped", of=host).recorded]
+            self.decided.update(change.change for change in self.membership.decide(running))
+            yield now, frozenset(self._facts())
+
+    def _facts(self) -> Iterator[Fact]:
+        for host, role in self.membership.roles.items():
+            possible = self.membership.possible_roles(host)
+            if role == VOTER:
+                yield Fact("voter", host)
+            if VOTER in possible and len(possible) > 1:
+                yield Fact("undecided", host)
+            if NONE in possible:
+                yield Fact("outsider", host)
+            if self.membership.removal(host) is not None:
+                yield Fact("removed", host)
+        yield from (Fact("changing", change.host) for change in self.membership.undecided)
+
+    def _take_step(self, op: Op, change: Reconfigure) -> None:
+        if self.invokes.setdefault(change.change, op) is op:
+            self._first_to_allow.setdefault((change.host, ROLE_AFTER[change.action]), op)
+            self._refused.pop(change.host, None)
+            self.membership.on_change("invoke", change)
+        if op.type == "fail" and self.membership.is_undecided(change):
+            self.failed.add(change.change)
+            self._refused[change.host] = self.invokes[change.change]
+        if op.type != "invoke":
+            self.membership.on_change(op.type, change)
+
+    def _take_list(self, op: Op, reporter: str, members: Members) -> None:
+        previous, self._lists[reporter] = self._lists.get(reporter), members
+        self.membership.on_members(reporter, members)
+        for host, invoke in self._refused.items():
+            possible, role = self.membership.possible_roles(host), ROLE_AFTER[invoke.value.action]
+            is_witness = reporter != host and self.membership.possible_roles(reporter) == {VOTER}
+            was_current = previous is not None and role_in(previous, host) in possible
+            may_lag = not was_current and self._first_to_allow[host, role] is not invoke
+            if role_in(members, host) == role and role not in possible and is_witness and not may_lag:
+                message = f"{reporter} lists {_name(invoke.value)} although it had been refused (op {op.index})"
+                self.contradictions.append((invoke.time, Reason(CONTRADICTED, message, (host, reporter))))
+
+    def _compare_last_lists(self) -> None:
+        """The system may have lost a change, or made one by itself.  No list shows when."""
+        voters = self.membership.members.voters
+        differing = [host for host in voters if host in self._lists and set(self._lists[host].voters) != set(voters)]
+        if differing and 2 * len(differing) >= len(voters):  # a minority may lag
+            listed = ", ".join(self._lists[differing[0]].voters)
+            message = f"the voters should be {', '.join(voters)} at the end, but {differing[0]} last listed {listed}"
+            since = min(op.time for op in self.invokes.values())
+            self.contradictions = [(since, Reason(CONTRADICTED, message, tuple(differing)))]
+
+    def counts(self) -> dict[str, int]:
+        """Returns how many changes were `decided`, `failed` and are `undecided`; nothing in a run without any."""
+        counts = {"decided": len(self.decided), "failed": len(self.failed), "undecided": len(self.membership.undecided)}
+        return counts if self.invokes else {}
+
+
+def _name(change: Reconfigure) -> str:
+    return f"change {change.change} ({_ACTIONS[change.action].format(change.host)})"
+
+
+@derived
+def changes(table: Table) -> Changes:
+    """Returns what became of the changes of members."""
+    return Changes(table)
+
+
+def facts(table: Table) -> Rows:
+    """Yields the facts of the picture above."""
+    roles = changes(table).roles
+    for since, until, current in roles:
+        extent = Extent.exactly(Intervals([(since, until)]))
+        yield from ((fact, extent) for fact in current)
+    for op in changes(table).invokes.values():
+        host = op.value.host
+        if op.value.action in ("add-voter", "add-learner") and Fact("outsider", host) in roles.at(op.time - 1):
+            joined = table.when("joined", of=host).may
+            states = (one.time for one in table.by_host("state")[host] if one.time >= op.time and one.value.has_joined)
+            until = next((time for time in states if time in joined), FOREVER)
+            yield Fact("joining", host), Extent.exactly(Intervals([(op.time, until)]))
+
+
+def doubts(table: Table) -> Iterator[Doubt]:
+    """Yields the times at which it is not known who votes."""
+    for since, reason in sorted(changes(table).contradictions, key=lambda pair: pair[0])[:1]:
+        yield Doubt(reason, ("voters", "exit", "wait"), since)
+    if edges := [time for _, extent in table.rows("undecided") for span in extent.may for time in span]:
+        error_ns = max(op.time_error or 0 for op in table.events)
+        yield from (Doubt(VOTERS_UNCERTAIN, ("voters",), time - error_ns + 1, time + error_ns) for time in edges)
+
+
+def reasons(table: Table) -> Iterator[Reason]:
+    """Yields why the members are not known at the end, or a change showed nothing."""
+    membership = changes(table).membership
+    yield from (doubt.reason for doubt in table.doubts if doubt.reason.code == CONTRADICTED)
+    for change in membership.undecided[:VIOLATIONS_MAX]:
+        silent = membership.not_listing(change)
+        why = f"{join_with_and(silent)} had not listed it" if silent else "the system never confirmed it"
+        message = f"{_name(change)} was still undecided at the end: {why}"
+        yield Reason("change-undecided", message, tuple(dict.fromkeys([change.host, *silent])))
+    for host in table.hosts("joining", FOREVER - 1):  # a voter would fail the recovery
+        if membership.possible_roles(host) == {LEARNER} and "convergence" not in table.run.unjudged:
+            yield Reason("never-joined", f"{host} was added as a learner, and never followed anybody", (host,))

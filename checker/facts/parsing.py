@@ -1,0 +1,387 @@
+"""Validates the values of ops, and converts them to the types of `checker.schema`.
+
+`parse_value` rejects a malformed value, so no promise has to handle one (docs/history.md, "Malformed histories"):
+
+>>> from onethrone.checker.schema import EnsembleSettings, ServerEntry
+>>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
+>>> op = Op(4, 10**9, "n1", "info", "state", {"sid": 1, "role": "LOOKING"})
+>>> parse_value(op, run), op.value.role
+(True, 'LOOKING')
+>>> parse_value(Op(5, 10**9, "n1", "info", "state", {"sid": 2, "role": "LOOKING"}), run)
+Traceback (most recent call last):
+onethrone.checker.schema.InvalidValue: n1 has sid 1 in the run's ensemble, not 2
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
+from onethrone.checker.history import Op, Process
+from onethrone.checker.schema import (
+    BOUND_MAX_S,
+    RESERVED_NAMES,
+    SCHEMA,
+    UNSORTED_REPORTS,
+    Act,
+    Connected,
+    End,
+    FaultOp,
+    GroupLabel,
+    GroupOp,
+    Healed,
+    InvalidValue,
+    Lead,
+    LeaderEvidence,
+    LeaseTerms,
+    Members,
+    Phase,
+    Reconfigure,
+    Recovered,
+    Repaired,
+    RunOp,
+    ServiceEvent,
+    Started,
+    Starved,
+    State,
+    StatusAnswer,
+    Stopped,
+    Stored,
+    Want,
+)
+
+_CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
+    "run": RunOp,
+    "phase": Phase,
+    "group": GroupOp,
+    "label": GroupLabel,
+    "service-exited": ServiceEvent,
+    "service-started": ServiceEvent,
+    "connected": Connected,
+    "reconfigure": Reconfigure,
+    "end": End,
+}
+_SERVER_OPS: dict[str, type[msgspec.Struct]] = {
+    "state": State,
+    "started": Started,
+    "stopped": Stopped,
+    "child-exited": Stopped,
+    "stored": Stored,
+    "healed": Healed,
+    "repaired": Repaired,
+    "starved": Starved,
+    "recovered": Recovered,
+    "members": Members,
+    "act": Act,
+    "lead": Lead,
+    "want": Want,
+}
+
+_SENDERS = {
+    "a client, which is a number": frozenset({"create", "read", "read-all"}),
+    "the controller": frozenset(_CONTROLLER_OPS),
+    "a host of the run's ensemble": UNSORTED_REPORTS.union(_SERVER_OPS),
+}
+"""Which process may send which `f`.  The nemesis may use any."""
+_SENDER_OF = {f: sender for sender, names in _SENDERS.items() for f in names}
+
+
+def check_process(op: Op) -> None:
+    """Checks that an unrecognized op does not use the `f` of another kind of process.
+
+    Ignoring such an op would let a typo in `process` hide a report.
+
+    Raises:
+        InvalidValue: Its `f` belongs to clients, the controller or servers.
+    """
+    sender = _SENDER_OF.get(op.f)
+    if sender is not None:
+        raise InvalidValue(f"{op.process!r} reports {op.f!r}, but it is not {sender}", op.index)
+
+
+def parse_value(op: Op, run: RunOp | None) -> bool:
+    """Replaces `op.value` with its typed form from `checker.schema`.
+
+    Args:
+        op: An op of the controller, the nemesis or a server, with its value as decoded from JSON.
+        run: The parsed value of the history's first op; None while parsing that op.  A `group` op adds to its groups.
+
+    Returns:
+        False if the schema has no type for the op.  The value is then unchanged.
+
+    Raises:
+        InvalidValue: The value is malformed, or contradicts `run`.
+    """
+    process: Any = op.process
+    f = op.f
+    from_server = run is not None and process in run.ensemble
+    if from_server:
+        kind = _SERVER_OPS.get(f)
+    elif process == "nemesis":
+        kind = FaultOp
+    else:
+        kind = _CONTROLLER_OPS.get(f) if process == "controller" else None
+    if kind is None:
+        if not isinstance(process, int) and not (from_server and f in UNSORTED_REPORTS):
+            check_process(op)
+        if f == "status" and run is not None and from_server:
+            _check_status(op, run)
+        return False
+    if kind is not FaultOp and kind is not Reconfigure and op.type != "info":
+        raise InvalidValue(f"{f!r} is a report, so its type must be 'info', not {op.type!r}")
+    try:
+        value: Any = _convert_state(op.value) if kind is State else _convert(op.value, kind)
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of {f!r} is invalid: {error}") from None
+    _check(op, value, run)
+    op.value = value
+    return True
+
+
+def _check_status(op: Op, run: RunOp) -> None:
+    if op.type != "info":
+        raise InvalidValue(f"'status' is a report, so its type must be 'info', not {op.type!r}")
+    try:
+        _check_group(msgspec.convert(op.value, StatusAnswer).group, run)
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of 'status' is invalid: {error}") from None
+
+
+def _check(op: Op, value: Any, run: RunOp | None) -> None:
+    kind = type(value)
+    if kind is RunOp:
+        _check_run(value)
+    elif run is None:
+        raise InvalidValue('the first op has to be "run", by the process "controller"')
+    elif kind is FaultOp:
+        _check_fault(value, op.f, run)
+    elif kind is GroupOp:
+        _add_group(value, run)
+    elif kind is GroupLabel:
+        _check_group(value.group, run)
+    elif kind is Reconfigure or kind is Members:
+        _check_membership(op.f, value, run)
+    elif kind is State or kind is Started or kind is Stored:
+        _check_server(op.process, value, run)
+        if kind is not Started:
+            _check_group(value.group, run)
+    elif (kind is Act or kind is Lead or kind is Want) and run.ensemble[str(op.process)].role != "candidate":
+        raise InvalidValue(f"{op.process} reports {op.f!r}, but it is not a candidate in the run's ensemble")
+
+
+def _convert_state(value: Any) -> Any:
+    """Converts a `state`, whichever form its evidence has."""
+    if isinstance(value, dict) and isinstance(evidence := value.get("evidence"), dict):
+        value = value | {"evidence": _convert_evidence(evidence) if value.get("role") == "LEADING" else None}
+    return _convert(value, State)
+
+
+def _convert_evidence(evidence: dict[str, Any]) -> LeaderEvidence:
+    sids = {kind: _sids(kind, evidence.get(kind)) for kind in ("votes", "epoch_acks", "newleader_acks")}
+    if isinstance(votes := sids["votes"], dict):
+        sids["votes"] = {sid: vote if isinstance(vote, dict) else {} for sid, vote in votes.items()}
+    return msgspec.convert(evidence | sids, LeaderEvidence)
+
+
+def _sids(kind: str, evidence: Any) -> list[int] | dict[int, Any] | None:
+    """Converts the sids in one kind of evidence, which may be quoted, to numbers."""
+    if evidence is None:
+        return None
+    if not isinstance(evidence, list | dict):
+        raise InvalidValue(f"evidence.{kind} has to be a list of sids, or an object by sid, not {evidence!r}")
+    for sid in evidence:
+        if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,4300}", sid)):
+            raise InvalidValue(f"evidence.{kind}: {sid!r} is not a sid")
+    return (
+        [int(sid) for sid in evidence]
+        if isinstance(evidence, list)
+        else {int(sid): item for sid, item in evidence.items()}
+    )
+
+
+def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
+    """Converts `value` to `kind`.  Raises msgspec.ValidationError."""
+    if value is None:
+        value = {}
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError:
+        if isinstance(value, dict) and None in value.values():  # a field that is null is absent
+            return msgspec.convert({name: item for name, item in value.items() if item is not None}, kind)
+        raise
+
+
+def _check_run(run: RunOp) -> None:
+    if run.schema != SCHEMA:
+        raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
+    run.unjudged = [*catalog.current_names(run.unjudged, run.promises)]
+    promises = catalog.promises_of(run.election)
+    for key, names in (("unjudged", run.unjudged), ("claimed", run.claimed)):
+        for name in names:
+            if name not in catalog.promises():
+                raise InvalidValue(f"{key}: {name!r} is not a promise; they are {', '.join(promises)}")
+    for name in run.promises:
+        if name in catalog.promises():
+            raise InvalidValue(f"promises: {name!r} is the name of a built-in promise")
+    run.unjudged += [
+        name
+        for name, promise in promises.items()
+        if name not in run.unjudged
+        if (promise.opt_in and name not in run.claimed)
+        or (promise.needs_faults and not run.faults_known)
+        or catalog.claimed_as(name) in run.unjudged
+    ]
+    for group, members in (run.groups or {}).items():
+        _check_members(group, members, run)
+    _check_ensemble(run)
+    _check_quorum(run)
+    if run.faults_known and (run.bounds.convergence_s is None or run.bounds.stepping_down_s is None):
+        _check_settings(run)
+
+
+def _check_ensemble(run: RunOp) -> None:
+    for host in RESERVED_NAMES:
+        if host in run.ensemble:
+            raise InvalidValue(f"ensemble: no host may be called {host!r}, which is a process of every run")
+    for host, service in run.services.items():
+        _check_hosts(f"ensemble: {host}: used_by", service.used_by or [], run)
+    sids = [server.sid for server in run.ensemble.values()]
+    if len(set(sids)) < len(sids):
+        raise InvalidValue("two servers of the ensemble have the same sid")
+    if run.lease is not None:
+        _check_lease(run, run.lease)
+    elif run.candidates:
+        raise InvalidValue(f'ensemble: {run.candidates[0]} is a candidate, but the run op has no "lease"')
+    elif not run.voters:
+        raise InvalidValue("the ensemble has no participant")
+
+
+def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
+    voters = run.voters
+    if not run.candidates:
+        raise InvalidValue('lease: no host of the ensemble has the role "candidate"')
+    if not run.faults_known:
+        raise InvalidValue('lease: a run with a lease cannot be judged with "faults_known": false')
+    if run.groups is not None:
+        raise InvalidValue('lease: a run with a lease cannot have "groups"')
+    if not lease.duration_s:
+        raise InvalidValue("lease.duration_s has to be more than 0")
+    if bool(voters) == (lease.store == "none"):
+        has = "participants" if voters else "no participant"
+        raise InvalidValue(f"lease.store is {lease.store!r}, but the ensemble has {has}")
+    for host in run.candidates:
+        for used in run.ensemble[host].uses or []:
+            if used not in voters:
+                raise InvalidValue(f"ensemble: {host} uses {used!r}, which is not a participant")
+
+
+def _check_settings(run: RunOp) -> None:
+    """Checks the settings from which a missing bound is derived."""
+    for name, value in (("tick_ms", run.settings.tick_ms), ("init_limit", run.settings.init_limit),
+                        ("sync_limit", run.settings.sync_limit)):  # fmt: skip
+        if value <= 0:
+            raise InvalidValue(f"settings.{name} has to be more than 0, not {value}")
+    ticks = 4 * max(run.settings.init_limit, run.settings.sync_limit) + 2  # no fewer than any bound has
+    if ticks * run.settings.tick_ms + run.settings.max_notification_interval_ms > BOUND_MAX_S * 1000:
+        raise InvalidValue(f"settings: a bound that follows from them is above {BOUND_MAX_S} s; give shorter times")
+
+
+def _check_members(group: str, members: list[str], run: RunOp) -> None:
+    outsiders = [host for host in members if host not in run.ensemble]
+    if outsiders or not members:
+        problem = f"{outsiders[0]!r} is not a host of the run's ensemble" if outsiders else "it has no members"
+        raise InvalidValue(f"group {group!r}: {problem}")
+
+
+def _add_group(group_op: GroupOp, run: RunOp) -> None:
+    if run.groups is None:
+        raise InvalidValue('"group": the run op has no "groups"; {} means that they are created later')
+    if group_op.group in run.groups:
+        raise InvalidValue(f"group {group_op.group!r} already exists")
+    _check_members(group_op.group, group_op.members, run)
+    run.groups[group_op.group] = group_op.members
+
+
+def _check_group(group: str | None, run: RunOp) -> None:
+    if run.groups is None:
+        if group is not None:
+            raise InvalidValue(f'group {group!r}: the run op has no "groups"')
+    elif group not in run.groups:
+        raise InvalidValue(f'group {group!r} is not declared by the run op or by an earlier "group" op')
+
+
+def _check_membership(f: str, value: Reconfigure | Members, run: RunOp) -> None:
+    hosts = [*value.voters, *value.learners] if isinstance(value, Members) else [value.host]
+    if outsiders := [host for host in hosts if host not in run.ensemble]:
+        advice = 'declare it there, with the role "spare" if it joins later'
+        raise InvalidValue(f"{f!r}: {outsiders[0]!r} is not a host of the run's ensemble; {advice}")
+    if len(set(hosts)) < len(hosts):
+        raise InvalidValue(f"{f!r}: {max(hosts, key=hosts.count)} is listed twice")
+    fixed = {
+        "groups": run.groups is not None,
+        "a lease": run.lease,
+        "a hierarchical quorum": run.quorum.kind != "majority",
+    }
+    if f == "reconfigure" and (feature := next((name for name, has in fixed.items() if has), None)):
+        raise InvalidValue(f"'reconfigure': the members of a run with {feature} cannot change")
+
+
+def _check_quorum(run: RunOp) -> None:
+    for sid in run.quorum.weights:
+        if not re.fullmatch("[0-9]{1,18}", sid):
+            raise InvalidValue(f"quorum.weights: {sid!r} is not a sid")
+    if run.quorum.kind == "hierarchical":
+        grouped = sorted(sid for group in run.quorum.groups.values() for sid in group)
+        if grouped != sorted(run.sid(host) for host in run.voters):
+            raise InvalidValue("quorum.groups: every participant has to be in exactly one group")
+        if not any(run.quorum.weights.get(str(sid), 1) for sid in grouped):
+            raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
+
+
+class MissingEpoch(InvalidValue):
+    """A leader names no epoch, in a run that judges `unique-leader`."""
+
+
+def _check_server(host: Process, value: State | Started | Stored, run: RunOp) -> None:
+    server = run.ensemble[str(host)]
+    if value.sid is not None and value.sid != server.sid:
+        raise InvalidValue(f"{host} has sid {server.sid} in the run's ensemble, not {value.sid}")
+    if type(value) is State:
+        if value.role != "LEADING":
+            value.evidence = None
+        if value.established and value.role != "LEADING":
+            raise InvalidValue('"established" is only for a leader')
+        if value.established and value.epoch is None and not value.epoch_inferred and _needs_epochs(run):
+            raise MissingEpoch('an "established" leader needs its "epoch" if unique-leader is judged')
+
+
+def _needs_epochs(run: RunOp) -> bool:
+    return run.lease is None and "unique-leader" not in run.unjudged
+
+
+def _check_fault(fault: FaultOp, f: str, run: RunOp) -> None:
+    if fault.step == "stop":
+        return
+    subject = f"the value of {f!r} is invalid"
+    _check_hosts(f"{subject}: moved", fault.moved, run)
+    for kind, targets in (item for effect in fault.effects or () for item in effect.items()):
+        if kind in ON_HOSTS:
+            if not isinstance(targets, list):
+                raise InvalidValue(f"{subject}: effects: {kind!r} takes a list of hosts")
+            _check_hosts(f"{subject}: effects", targets, run)
+        elif kind in ON_LINKS:
+            if not isinstance(targets, dict) or not all(isinstance(peers, list | dict) for peers in targets.values()):
+                raise InvalidValue(f"{subject}: effects: {kind!r} takes an object of host -> list of hosts")
+            _check_hosts(
+                f"{subject}: effects", [*targets, *(peer for peers in targets.values() for peer in peers)], run
+            )
+
+
+def _check_hosts(subject: str, hosts: list[Any], run: RunOp) -> None:
+    for host in hosts:
+        if not isinstance(host, str) or (host not in run.ensemble and host not in run.services):
+            raise InvalidValue(f"{subject}: {host!r} is not a host of the run's ensemble")

@@ -1,0 +1,100 @@
+"""The ops of a history in memory, validated and with typed values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from onethrone.checker.facts.parsing import parse_value
+from onethrone.checker.history import Op
+from onethrone.checker.schema import End, InvalidValue, Reconfigure, RunOp
+
+
+class Record:
+    """A history so far, beginning with the op `first`.  Each list is in the order of the file.
+
+    Raises:
+        InvalidValue: That op is malformed, or is not `run`.
+    """
+
+    def __init__(self, first: Op) -> None:
+        self.events: list[Op] = []
+        """The ops of hosts, nemesis and controller that `checker.schema` has a type for, other than `run`."""
+        self.remarks: list[Op] = []
+        """Their other ops, such as `status` and `complaint`, with plain values."""
+        self.clients: list[Op] = []
+        self.end: Op | None = None
+        self.known_until: int | None = None
+        """For a run that still goes on, the time in ns up to which its reports are taken to have arrived."""
+        self.unreadable_at: int | None = None
+        """If malformed ops were skipped, the time in ns of the last op before the first of them."""
+        self._changes: dict[str, list[Op]] = {}
+        if (first.process, first.f) != ("controller", "run"):
+            raise InvalidValue('the first op has to be "run", by the process "controller"', first.index)
+        self.first = replace(first)
+        try:
+            parse_value(self.first, None)
+        except InvalidValue as error:
+            raise InvalidValue(str(error), first.index) from None
+        self.run: RunOp = self.first.value
+
+    def __len__(self) -> int:
+        return 1 + len(self.events) + len(self.remarks) + len(self.clients)
+
+    @property
+    def last(self) -> Op:
+        """The last op of the file."""
+        return max([self.first, *self.events[-1:], *self.remarks[-1:], *self.clients[-1:]], key=lambda op: op.index)
+
+    @property
+    def lines_missing(self) -> int:
+        """The number of indexes that the file skips.  That is not known before the run is over."""
+        return max(0, self.last.index + 1 - len(self)) if self.known_until is None else 0
+
+    def extend(self, ops: Iterable[Op]) -> None:
+        """Adds the next ops of the file, and does not change them.
+
+        Raises:
+            InvalidValue: One is malformed.  The ops before it were added.
+        """
+        for op in ops:
+            try:
+                if self.end is not None:
+                    raise InvalidValue('an op after "end", which is the last op of a run; remove it, or put "end" last')
+                if type(op.process) is int:
+                    self.clients.append(op)
+                else:
+                    self._add(replace(op))
+            except InvalidValue as error:
+                raise InvalidValue(str(error), op.index) from None
+
+    def _add(self, op: Op) -> None:
+        if not parse_value(op, self.run):
+            self.remarks.append(op)
+            return
+        kind = type(op.value)
+        if kind is RunOp:
+            raise InvalidValue("a second run op: a history holds only one run")
+        if kind is Reconfigure:
+            self._check_change(op, op.value)
+        elif kind is End:
+            self.end = op
+        self.events.append(op)
+
+    def _check_change(self, op: Op, change: Reconfigure) -> None:
+        subject = f"'reconfigure': change {change.change!r}"
+        for earlier in self._changes.setdefault(change.change, []):
+            first: Reconfigure = earlier.value
+            if op.type == "invoke":
+                raise InvalidValue(f"{subject} was invoked before; give each step a name of its own")
+            if (first.action, first.host) != (change.action, change.host):
+                raise InvalidValue(
+                    f"{subject} began as {first.action} of {first.host}, "
+                    f"and cannot complete as {change.action} of {change.host}"
+                )
+            if {earlier.type, op.type} == {"ok", "fail"}:
+                raise InvalidValue(
+                    f"{subject} ended as {earlier.type!r} before, and now as {op.type!r}; it has one outcome"
+                )
+        self._changes[change.change].append(op)

@@ -1,0 +1,278 @@
+"""What servers report about themselves, as facts (docs/judging.md, "Servers").
+
+    stopped       its process does not run
+    booting       it runs, and has not reported a state since it started
+    absent        either of these.  The others have to do without it
+    leads         it leads, and serves.  The fact has its epoch
+    follows       it follows, and is in sync.  The fact has its leader and epoch, as far as it names them
+    established   it says that a quorum has acknowledged its epoch
+    joined        it leads, follows or observes
+    assumed       it has stopped showing its state
+    broken        its disk fails, is full, or may have held a sync for longer than the time of failure detection
+    crashed       it is absent, and no verified fault explains that
+    recovering    it has not rejoined since a fault changed its data.  `recoveries` also has `changed` and `suspect`
+
+The rules:
+
+1.  A report holds until the host's next one.  It may hold from its earliest time to the latest time of the next, and
+    surely holds from its latest time to the earliest time of the next.
+2.  A killed server cannot report its death, and some do not report their start.  The nemesis's `ok` then stands in.
+3.  A state that follows a `stopped` is a late line of the old process.
+
+    reports      FOLLOWING     stopped        started    LOOKING     FOLLOWING
+    facts        |-- follows --|-- stopped ---|- booting -|          |-- follows -->
+                               |--------- absent ---------|
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import accumulate
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from onethrone.checker.facts.fact import Extent, Fact, Rows
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, union
+from onethrone.checker.facts.sizes import large_effects
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.schema import RunOp, State
+
+LeaderRef = tuple[int | None, int | None]
+"""The sid and epoch of the leader that a server follows, or its own if it leads.  None means not reported."""
+
+REPORTS = ("state", "started", "stopped", "stored")
+
+_BEGINNING = Op(-1, -FOREVER, "controller", "info", "run")
+_ETERNITY = Op(-1, FOREVER, "controller", "info", "end")
+
+
+def may_follow(follower: LeaderRef, leader: LeaderRef) -> bool:
+    """Whether a server that reports `follower` may be following `leader`.  An unreported field matches anything."""
+    return follower[0] in (None, leader[0]) and (leader[1] is None or follower[1] in (None, leader[1]))
+
+
+def is_following(follows: Fact, leads: Fact) -> bool:
+    """The same as `may_follow`, for facts."""
+    return follows.peer in ("", leads.host) and (leads.epoch is None or follows.epoch in (None, leads.epoch))
+
+
+def facts(table: Table) -> Rows:
+    """Yields the facts that follow from each host's reports alone."""
+    for host in table.run.ensemble:
+        ends: dict[Fact, list[tuple[Op, Op]]] = defaultdict(list)
+        began: dict[Fact, Op] = {}
+        previous: list[Fact] = []
+        for op, current in _changes(table, host):
+            if current != previous:
+                for fact in previous:
+                    if fact not in current:
+                        ends[fact].append((began.pop(fact), op))
+                for fact in current:
+                    began.setdefault(fact, op)
+                previous = current
+        yield from ((fact, _between(pairs)) for fact, pairs in ends.items())
+
+
+def _between(pairs: list[tuple[Op, Op]]) -> Extent:
+    """Applies rule 1.  A state that took no time may still have held for an instant."""
+    recorded = Intervals([(first.time, last.time) for first, last in pairs])
+    if all(first.time < last.time and not (first.time_error or last.time_error) for first, last in pairs):
+        return Extent.exactly(recorded)
+    return Extent(
+        Intervals([(first.latest, last.earliest) for first, last in pairs]),
+        Intervals([(first.earliest, max(last.latest, first.earliest + 1)) for first, last in pairs]),
+        recorded,
+    )
+
+
+def _changes(table: Table, host: str) -> Iterator[tuple[Op, list[Fact]]]:
+    """Yields each report of a host, with all that holds after it."""
+    stopped, booting = ([Fact("absent", host), Fact(kind, host)] for kind in ("stopped", "booting"))
+    reports, runs = _with_kills(table, host), True
+    ran_before = table.run.ensemble[host].role != "spare" and not (reports and reports[0].f == "started")
+    yield _BEGINNING, booting if ran_before else stopped
+    for op in reports:
+        if op.f == "state":
+            if runs:
+                yield op, _roles(host, op.value, table.run)
+        elif op.f != "restarted" or not runs:
+            runs = op.f != "stopped"
+            yield op, booting if runs else stopped
+    yield _ETERNITY, []
+
+
+def _roles(host: str, state: State, run: RunOp) -> list[Fact]:
+    roles = []
+    if state.has_joined:
+        roles.append(Fact("joined", host))
+        if state.role == "LEADING":
+            roles.append(Fact("leads", host, host, None if state.epoch_inferred else state.epoch))
+        elif state.role == "FOLLOWING":
+            roles.append(Fact("follows", host, "" if state.leader is None else run.host(state.leader), state.epoch))
+    if state.established:
+        roles.append(Fact("established", host))
+    if state.assumed:
+        roles.append(Fact("assumed", host))
+    return roles
+
+
+def _widened(reports: list[Op]) -> list[Op]:
+    """A report that is dated after a later one of its host has a greater error than it states."""
+    widened = list(reports)
+    for position in reversed(range(len(reports) - 1)):
+        op, later = widened[position : position + 2]
+        if op.time > later.time and op.earliest > later.latest:
+            widened[position] = replace(op, time=later.time, time_error=op.latest - later.earliest)
+    return widened
+
+
+def _with_kills(table: Table, host: str) -> list[Op]:
+    """Applies rule 2.  A state that may be from after the restart is taken to be."""
+    reports, down = _widened(table.by_host("state", "started", "stopped")[host]), table.when("down", of=host)
+    stops = Intervals((op.earliest, op.latest + 1) for op in reports if op.f == "stopped")
+    for since, until in down.may:
+        killed = down.recorded.within(since, until).spans
+        near = range(
+            bisect_left(reports, since, key=attrgetter("latest")),
+            bisect_right(reports, until, key=attrgetter("earliest")),
+        )
+        # Whatever the clock errors, the restart comes after the report of the death.
+        dead_at, back_at = (killed[0][0], killed[-1][1]) if killed else (since, since)
+        after = next((n + 1 for n in near if reports[n].f == "stopped" and reports[n].earliest <= dead_at), near.start)
+        has_started = any(op.f == "started" and op.latest >= back_at for op in reports[after : near.stop])
+        position = bisect_left(reports, back_at if killed else until, lo=after, key=attrgetter("latest"))
+        if until < FOREVER and not has_started:
+            time = min([until, *(op.time for op in reports[position : position + 1])])
+            reports.insert(position, Op(-1, time, host, "info", "restarted"))
+        if killed and not stops.touches(since, until):
+            position = bisect_left(reports, killed[0][0], hi=position, key=attrgetter("time"))
+            reports.insert(position, Op(-1, killed[0][0], host, "info", "stopped"))
+    return reports
+
+
+def broken_disks(table: Table) -> Rows:
+    """Yields `broken`.  A slow disk states its size, and the delays of several add up."""
+    detection_ns = table.run.detection_ns
+    for disk, _ in table.rows("disk"):
+        broken, slow = Fact("broken", disk.host), {}
+        for fault in (fault for fault in table.faults if disk in fault.effects):
+            if fault.value.size is None:
+                yield broken, fault.effects[disk]
+            elif (held_s := fault.longest_sync_s(disk.host)) is None or held_s * 1e9 > detection_ns:
+                slow[fault, held_s or fault.value.size.delay_s] = fault.effects[disk].may
+        hanging = sweep(slow, lambda faults: sum(delay_s for _, delay_s in faults) * 1e9 > detection_ns).where()
+        yield broken, Extent(may=Intervals((since + detection_ns, until) for since, until in hanging))
+
+
+def crashes(table: Table) -> Rows:
+    """Yields `crashed`.  It lasts until the server reports a state again, or a verified fault keeps it down."""
+    explained: dict[str, list[Intervals]] = defaultdict(list)
+    for fault in table.faults:
+        for fact, extent in large_effects(table.root, fault).items():
+            if fault.started and fact.kind in ("down", "disk", "name"):
+                times = extent.sure | (extent.may & fault.pending("ok", "info"))
+                fatal = table.when("broken" if fact.kind == "disk" else fact.kind, of=fact.host).may
+                explained[fact.host].append(times & fatal)
+    for fact, (_, absent, _) in table.rows("absent"):
+        stopped, down = (table.when(kind, of=fact.host).sure for kind in ("stopped", "down"))
+        ran_at, ours = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER, union(explained[fact.host])
+        # A restart may be quicker than the clock's error, or show only in its `started`.
+        quick = [span for span in absent.spans[1:] if not (stopped.overlapping(*span) or ours.touches(*span))]
+        spans = [
+            (since, min(until, down.first_from(since)))
+            for since, _ in [*(stopped.within(ran_at, FOREVER) - ours), *quick]
+            for _, until in absent.overlapping(since, since + 1)
+        ]
+        yield Fact("crashed", fact.host), Extent.exactly(Intervals(spans))
+
+
+def is_same_process(table: Table, one: Op, later: Op) -> bool:
+    """Whether two reports are of one server, which neither stopped nor started between them."""
+    lives = _lives(table, str(one.process))
+    was_killed = table.when("down", of=str(one.process)).sure.within(one.latest, later.earliest)
+    return lives[one.index] == lives.get(later.index) and not was_killed
+
+
+@derived
+def _lives(table: Table, host: str) -> dict[int, int]:
+    reports = table.by_host(*REPORTS)[host]
+    lives = accumulate(int(op.f in ("started", "stopped")) for op in reports)
+    return {op.index: life for op, life in zip(reports, lives, strict=True)}
+
+
+# ---- changed data ----------------------------------------------------------------------------------------------------
+
+
+@derived
+def new_servers(table: Table) -> list[Op]:
+    """Returns the first `started` of each member that was added with empty data, and any `stored` just before it.
+
+    This follows the order of the file, which no clock error can change.
+    """
+    reports = []
+    emptied: dict[object, Op] = {}
+    seen = set()
+    for op in sorted(table.ops("reconfigure", "started", "stored"), key=attrgetter("index")):
+        if op.f != "reconfigure":
+            if op.process in emptied:
+                reports.append(op)
+            if op.f == "started":
+                emptied.pop(op.process, None)
+            continue
+        change = op.value
+        if change.change not in seen and change.empty and change.action in ("add-voter", "add-learner"):
+            emptied[change.host] = op
+        if op.type == "fail" and change.host in emptied and emptied[change.host].value.change == change.change:
+            del emptied[change.host]
+        seen.add(change.change)
+    return reports
+
+
+def recoveries(table: Table) -> Rows:
+    """Yields `recovering`, and two facts about the server's data.
+
+    Its data is `changed` until it is repaired, or replaced with the server.  It is `suspect` while it is changed, and
+    is corrupt or the server has not been back for `boot_s`.  A server that drops out alone then is recovering again.
+    """
+    for fault in table.faults:
+        for fact, extent in fault.effects.items():
+            if fact.kind == "data" and extent.may:
+                yield from _recovery(table, fact.host, extent.may, any(op.value.corrupts for op in fault.ops))
+    for op in table.ops("repaired"):
+        host = str(op.process)
+        yield Fact("recovering", host), Extent.exactly(Intervals([(op.time, _rejoined_at(table, host, op.time))]))
+
+
+def _rejoined_at(table: Table, host: str, time: int) -> int:
+    return next((since for since, _ in table.when("joined", of=host).recorded if since >= time), FOREVER)
+
+
+def _recovery(table: Table, host: str, changing: Intervals, corrupts: bool) -> Rows:
+    restarts = (changing & table.when("absent", of=host).recorded).spans
+    since = (restarts or changing.spans)[0][0]
+    renewals = [*table.by_host("repaired")[host], *(op for op in new_servers(table) if op.process == host)]
+    until = min((op.time for op in renewals if op.time > since and op.time not in changing), default=FOREVER)
+    away: list[Span] = [(start, _rejoined_at(table, host, start)) for start, _ in restarts]
+    suspect_until = FOREVER if corrupts else max([since, *(end + table.run.boot_ns for _, end in away)])
+    for start, end in table.when("joined", of=host).recorded.gaps(since, until):
+        if since < start <= suspect_until:
+            exited_at = table.when("crashed", of=host).recorded.first_from(start)
+            left_at = start if _others_go_on(table, host, start) else exited_at
+            if left_at < min(end, suspect_until, table.shutdown_at):
+                away.append((left_at, end))
+                suspect_until = max(suspect_until, end + table.run.boot_ns)
+    yield Fact("recovering", host), Extent.exactly(Intervals(away).within(since, until))
+    yield Fact("changed", host), Extent.exactly(Intervals([(since, until)]))
+    yield Fact("suspect", host), Extent.exactly(Intervals([(since, min(until, suspect_until))]))
+
+
+def _others_go_on(table: Table, host: str, time: int) -> bool:
+    """Whether another server goes on leading, and nobody else loses its role, for the time of failure detection."""
+    until, others = time + table.run.detection_ns, frozenset(table.run.ensemble) - {host}
+    ends = (end for other in others for _, end in table.when("joined", of=other).recorded.overlapping(time, until))
+    is_led = not table.when("leads", of=others).recorded.gaps(time, until)
+    return is_led and all(end >= until for end in ends) and time not in table.when("down", "drops", of=host).may

@@ -1,0 +1,145 @@
+"""Which faults are too small to excuse anything (docs/judging.md, "Small, gray, down").
+
+The model.  A fault that disturbs a link, a clock, a disk or a CPU may state its `Size`.  The sizes of the faults on one
+of these add up.  While the sum is within the limits below, those effects are *small*: the checkers
+ignore them, and the bounds grow by what they can add.  A greater sum is *gray*, and so is a fault without a size.
+
+=========  =================================================  =====================================================
+size       small up to                                        a bound grows by
+=========  =================================================  =====================================================
+`loss`     2 % for each second of detection, at most 2 %      1 s: TCP repeats a lost SYN after that (RFC 6298)
+`delay_s`  a tenth of the time of failure detection           20 times the delay: the trips of an election
+`drift`    10 %                                               that share of the bound
+=========  =================================================  =====================================================
+
+Within these limits a failure detector practically never fires.  It takes three losses in a row to keep TCP silent for a
+second, and Raft asks for a broadcast time that is an order of magnitude below the election timeout (section 5.6).
+
+Example: with 1 s of detection, a delay of 60 ms is small, and adds 1.2 s to a bound.  Two on one link are gray.
+
+>>> is_small(Size(delay_s=0.06), 10**9), added_ns(Size(delay_s=0.06), 9 * 10**9), is_small(Size(delay_s=0.12), 10**9)
+(True, 1200000000, False)
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection
+from typing import Final, get_args
+
+from onethrone.checker.facts.fact import SLOWING, Extent, Fact, Rows, View
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import Intervals, Timeline, sweep
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.schema import RunOp, Size
+
+LOSS_MAX: Final = 0.02
+DELAY_MAX: Final = 0.1
+"""As a share of the time of failure detection."""
+DRIFT_MAX: Final = 0.1
+
+LOST_SYN_S: Final = 1.0
+TRIPS: Final = 20
+
+GRADUAL: Final = ("degraded", "names", *SLOWING)
+"""The effects that can be small."""
+
+Causes = tuple[tuple[Fault, Extent], ...]
+
+
+def is_small(size: Size, detection_ns: int) -> bool:
+    """Whether a link or server with faults of this size is healthy, given the system's time of failure detection."""
+    detection_s, rounding = detection_ns / 1e9, 1 + 1e-9
+    return (
+        size.loss <= LOSS_MAX * min(1.0, detection_s) * rounding
+        and size.delay_s <= DELAY_MAX * detection_s * rounding
+        and size.drift <= DRIFT_MAX * rounding
+    )
+
+
+def added_ns(size: Size, bound_ns: int) -> int:
+    """Returns what small faults of this size can add to a wait that has this bound."""
+    lost_s = LOST_SYN_S if size.loss else 0.0
+    return round((lost_s + TRIPS * size.delay_s) * 1e9 + size.drift * bound_ns)
+
+
+def small_sum(faults: Collection[Fault], run: RunOp) -> Size | None:
+    """Returns the sum of the sizes of these faults, if it is small."""
+    sizes = [fault.value.size for fault in faults if fault.value.size is not None]
+    if not sizes or len(sizes) < len(faults):
+        return None
+    total = Size(sum(one.loss for one in sizes), sum(one.delay_s for one in sizes), sum(one.drift for one in sizes))
+    # A candidate gives up on a request long before its lease ends, whatever the store's own timeouts are.
+    detection_ns = min(run.detection_ns, run.lease.duration_ns // 4) if run.lease else run.detection_ns
+    return total if is_small(total, detection_ns) else None
+
+
+@derived
+def _causes(table: Table) -> dict[Fact, Causes]:
+    """For each effect that may ever be small, the faults that add up to it.  Most links of a fault have the same."""
+    alone = [fault for fault in table.faults if small_sum([fault], table.run)]
+    gradual = {fact for fault in alone for fact in fault.effects if fact.kind in GRADUAL}
+    times = Intervals((fault.since, fault.until) for fault in alone)
+    near = [fault for fault in table.faults if times.touches(fault.since, fault.until)]
+    return {fact: tuple([(fault, fault.effects[fact]) for fault in near if fact in fault.effects]) for fact in gradual}
+
+
+@derived
+def _small_sums(table: Table, causes: Causes, view: View) -> Timeline[Size | None]:
+    return sweep({fault: extent.seen(view) for fault, extent in causes}, lambda faults: small_sum(faults, table.run))
+
+
+@derived
+def _small_times(table: Table, fact: Fact) -> Extent:
+    causes = _causes(table)[fact]
+    if len(causes) == 1:
+        return causes[0][1]
+    return Extent(*(_small_sums(table, causes, view).where() for view in get_args(View)))
+
+
+@derived
+def large_effects(table: Table, fault: Fault) -> dict[Fact, Extent]:
+    """Returns the effects of a fault, without the times at which they are small."""
+    if (size := small_sum([fault], table.run)) is None:
+        return fault.effects
+    effects = {}
+    for fact, extent in fault.effects.items():
+        if fact.kind in GRADUAL:
+            small = _small_times(table, fact)
+            if may := extent.may - small.may:
+                effects[fact] = Extent(extent.sure - small.sure, may, extent.recorded - small.recorded)
+        elif fact.kind != "no-clients" or round(TRIPS * size.delay_s * 1e9) > table.run.client_timeout_ns:
+            effects[fact] = extent
+    return effects
+
+
+def facts(table: Table) -> Rows:
+    """Yields the effects that are not small, and when a step of theirs was `unanswered`, or was `failing`."""
+    for fault in table.faults:
+        if effects := large_effects(table.root, fault):
+            yield from effects.items()
+            pending = fault.pending("ok", "info")  # only a step that is then verified surely was at work
+            yield Fact("unanswered"), Extent(fault.pending("ok") if fault.started else Intervals(), pending, pending)
+        if failing := fault.pending("fail"):
+            harmless = (*GRADUAL, "no-clients") if small_sum([fault], table.run) else ()
+            if any(fact.kind not in harmless for fact in fault.listed_in(fault.ops[0])):
+                yield Fact("failing"), Extent.exactly(failing)
+
+
+@derived
+def _greatest(table: Table) -> Timeline[Size]:
+    spans = defaultdict(list)
+    for causes in set(_causes(table).values()):
+        for since, until, size in _small_sums(table, causes, "may"):
+            spans[size or Size()].append((since, until))
+    return sweep({size: Intervals(own) for size, own in spans.items()}, _maximum)
+
+
+def _maximum(sizes: Collection[Size]) -> Size:
+    sizes = [Size(), *sizes]
+    return Size(max(one.loss for one in sizes), max(one.delay_s for one in sizes), max(one.drift for one in sizes))
+
+
+def allowed_ns(table: Table, bound_ns: int, since: int, until: int) -> int:
+    """Returns the most that small faults can add to a wait that has this bound, between these times.  All are in ns."""
+    return max(added_ns(size, bound_ns) for _, _, size in _greatest(table.root).within(since, until + 1))

@@ -1,0 +1,232 @@
+"""The table of facts: all that a promise may know about a run (docs/judging.md, "The model").
+
+The model.  Each `Fact` *surely* holds at some times, and *may* hold at more.  Clock errors, faults without an answer
+and starved hosts only move these two apart.  What cannot be put that way, such as lost reports, is a `Doubt`: a span of
+time in which certain proofs do not count.
+
+    ops                  invoke    ok     n1 LOOKING ± error     invoke    ok
+    n1 is cut off  may     |-----------------------------------------------|
+                   sure            |-------------------------------|
+    n1 leads       may   ---------------------------|
+                   sure  -------------------|
+
+The rules:
+
+1.  `checker.facts.loading` fills a table from the whole history, with hindsight.  Nothing changes it afterwards.
+2.  A promise is a pure function of a table.  What several promises need is a function too, marked `derived`.
+3.  Each group has a table of its own, with the run's facts and those of its members' states.  In a run without groups,
+    that is the run's table.
+"""
+
+from __future__ import annotations
+
+import functools
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
+from operator import attrgetter
+from typing import Any, TypeVar, cast
+
+from onethrone.checker.facts.fact import Doubt, Extent, Fact, Proof, Rows, View
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline, sweep
+from onethrone.checker.facts.record import Record
+from onethrone.checker.history import Op
+from onethrone.checker.schema import End, RunOp
+
+IN_FLIGHT_S = 30
+"""Seconds that a report may be in flight, if the run does not state when it gives up on a host."""
+GIVE_UP_S = 10
+"""Seconds that a run needs to give up on a host, beyond twice its `heal_after_s`."""
+
+F = TypeVar("F", bound=Callable[..., Any])
+V = TypeVar("V")
+
+
+def derived(function: F) -> F:
+    """Decorates a pure function of a table and of hashable, positional arguments, so that it is computed only once."""
+
+    @functools.wraps(function)
+    def lookup(table: Table, *arguments: Any) -> Any:
+        key = (function, arguments)
+        if key not in table.cache:
+            table.cache[key] = function(table, *arguments)
+        return table.cache[key]
+
+    return cast(F, lookup)
+
+
+class Table:
+    """The facts of a run, or of one of its groups.  All times are nanoseconds of the run.
+
+    Attributes:
+        record: The whole history.
+        run: The value of its first op, as this group sees it.
+        events: The typed ops of hosts, nemesis and controller, sorted by time, without the states of other groups.
+        faults: The run's faults, in the order of their starts.
+        group: The name of the group; None for the run's table.
+        root: The run's table.
+        groups: In the run's table, that of each group.  Without groups, it has only itself, under None.
+    """
+
+    def __init__(self, record: Record, run: RunOp, events: list[Op], faults: list[Fault]) -> None:
+        self.record = record
+        self.run = run
+        self.events = events
+        self.faults = faults
+        self.group: str | None = None
+        self.root = self
+        self.groups: dict[str | None, Table] = {}
+        self.doubts: list[Doubt] = []
+        self.cache: dict[object, Any] = {}
+        self._facts: dict[str, dict[Fact, Extent]] = defaultdict(dict)
+        self._unions: dict[object, Extent] = {}
+
+    # ---- facts ----
+
+    def add(self, rows: Rows) -> None:
+        """Adds facts, or more times at which they hold.  Only for `checker.facts.loading`."""
+        extents: dict[Fact, list[Extent]] = defaultdict(list)
+        for fact, extent in rows:
+            if extent.may:
+                extents[fact].append(extent)
+        for fact, parts in extents.items():
+            of_kind = self._facts[fact.kind]
+            of_kind[fact] = Extent.union([*parts, of_kind[fact]] if fact in of_kind else parts)
+        self._unions.clear()
+
+    def rows(self, *kinds: str) -> Iterator[tuple[Fact, Extent]]:
+        """Yields the facts of these kinds, each with when it holds."""
+        for kind in kinds:
+            yield from self._facts[kind].items()
+
+    def when(self, *kinds: str, of: str | frozenset[str] | None = None) -> Extent:
+        """Returns when a fact of one of these kinds holds: `of` one host, of any of several, or of anybody."""
+        if (kinds, of) not in self._unions:
+            hosts = {of} if isinstance(of, str) else of
+            extents = [extent for fact, extent in self.rows(*kinds) if hosts is None or fact.host in hosts]
+            self._unions[kinds, of] = Extent.union(extents)
+        return self._unions[kinds, of]
+
+    def hosts(self, kind: str, since: int = -FOREVER, until: int = FOREVER) -> list[str]:
+        """Returns the hosts for which a fact of this kind may hold within a span, in the order of their sids."""
+        hosts = {fact.host for fact, extent in self.rows(kind) if extent.may.overlapping(since, until)}
+        return sorted(hosts, key=self.run.sid)
+
+    def timeline(self, kinds: Iterable[str], view: View, function: Callable[[frozenset[Fact]], V]) -> Timeline[V]:
+        """Returns, for every instant, a function of the facts of these kinds that hold then."""
+        return sweep({fact: extent.seen(view) for fact, extent in self.rows(*kinds)}, function)
+
+    def doubt(self, proofs: Collection[Proof], hosts: Collection[str], since: int, until: int) -> Doubt | None:
+        """Returns the first doubt about such a proof that touches a span; None if the proof stands."""
+        near = (doubt for doubt in self.doubts if doubt.since <= until and since < doubt.until)
+        return next((doubt for doubt in near if doubt.concerns(proofs, hosts)), None)
+
+    # ---- ops ----
+
+    @derived
+    def ops(self, *names: str) -> list[Op]:
+        """Returns the `events` of hosts and controller whose `f` is one of these."""
+        return [self.events[at] for at in sorted(at for name in names for at in self._positions[name])]
+
+    @functools.cached_property
+    def _positions(self) -> dict[str, list[int]]:
+        positions = defaultdict(list)
+        for position, op in enumerate(self.events):
+            if op.process != "nemesis":
+                positions[op.f].append(position)
+        return positions
+
+    @derived
+    def by_host(self, *names: str) -> dict[str, list[Op]]:
+        """Returns the same for each host of the ensemble, in that host's own order."""
+        reports: dict[Any, list[Op]] = {host: [] for host in self.run.ensemble}
+        for op in self.ops(*names):
+            reports[op.process].append(op)
+        return reports
+
+    def report_at(self, host: str, time: int) -> Op | None:
+        """Returns the host's last `state`, `started` or `stopped` up to this time."""
+        return last_until(self.by_host("state", "started", "stopped")[host], time)
+
+    def ops_around(self, since: int, until: int) -> list[int]:
+        """Returns the indexes of the events that begin and end a span."""
+        first = last_until(self.events, since) or self.record.first
+        position = bisect_right(self.events, until - 1, key=attrgetter("time"))
+        return [first.index, *(op.index for op in self.events[position : position + 1] if op.f != "end")]
+
+    def faults_at(self, time: int) -> list[Fault]:
+        """Returns the faults that may be active at this time."""
+        return [self.faults[position] for position in self.root._active_faults.at(time)]
+
+    @functools.cached_property
+    def _active_faults(self) -> Timeline[list[int]]:
+        return sweep({n: Intervals([(fault.since, fault.until)]) for n, fault in enumerate(self.faults)}, sorted)
+
+    @property
+    def end(self) -> End | None:
+        """The value of the last op; None if the history was cut off."""
+        return None if self.record.end is None else cast(End, self.record.end.value)
+
+    @functools.cached_property
+    def written(self) -> Table:
+        """The table of the group that clients write to: the last one that was created before the first phase."""
+        first_phase = min((op.index for op in self.ops("phase")), default=FOREVER)
+        later = {op.value.group for op in self.ops("group") if op.index > first_phase}
+        return next((table for name, table in reversed(self.root.groups.items()) if name not in later), self.root)
+
+    # ---- times ----
+
+    @functools.cached_property
+    def phases(self) -> Timeline[str]:
+        """The phase of the run; empty before the first."""
+        return Timeline([(-FOREVER, ""), *((op.time, op.value.phase) for op in self.ops("phase"))])
+
+    @functools.cached_property
+    def started_at(self) -> int:
+        """When the first voter ran, and the group existed."""
+        voters = self.run.voters
+        first = next((op.time for op in self.events if op.f in ("started", "state") and op.process in voters), FOREVER)
+        return max([first, *(op.time for op in self.ops("group") if op.value.group == self.group)])
+
+    @functools.cached_property
+    def shutdown_at(self) -> int:
+        """When the phase `end` began; `FOREVER` if it never did."""
+        return next((since for since, _, phase in self.phases if phase == "end"), FOREVER)
+
+    @functools.cached_property
+    def last_time(self) -> int:
+        """The greatest `time` of the run's events."""
+        return max([0, *(op.time for op in self.record.events)]) if self.root is self else self.root.last_time
+
+    @functools.cached_property
+    def horizon(self) -> int:
+        """The time after which missing reports prove nothing, because they were in flight when the history was cut."""
+        heal_after_s = self.run.heal_after_s
+        in_flight_s = IN_FLIGHT_S if heal_after_s is None else 2 * heal_after_s + GIVE_UP_S
+        if self.end or self.record.known_until is not None:
+            return FOREVER
+        return self.record.last.time - round(in_flight_s * 1e9)
+
+    @functools.cached_property
+    def stopping_at(self) -> int:
+        """When the run began to stop its servers, or else when the history ends."""
+        stops = [op for op in self.ops("stopped") if op.time >= self.shutdown_at]
+        ours = [op.time for op in stops if op.value.asked == "stop"]
+        if self.end and self.end.stopping_at:
+            ours.append(max(self.shutdown_at, self.end.stopping_at))
+        ended_at = self.record.known_until or self.last_time
+        if self.record.end:
+            ended_at = max(op.earliest for op in self.events if op.time >= self.record.end.time)
+        return min([ended_at, *(ours or [op.time for op in stops])])  # early versions did not mark their stops
+
+    @functools.cached_property
+    def judged_until(self) -> int:
+        """The time after which no bound runs."""
+        return min(self.horizon, self.stopping_at)
+
+
+def last_until(ops: list[Op], time: int) -> Op | None:
+    """Returns the last of these sorted ops whose `time` is not after this one."""
+    position = bisect_right(ops, time, key=attrgetter("time"))
+    return ops[position - 1] if position else None

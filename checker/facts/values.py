@@ -1,0 +1,298 @@
+"""What clients wrote and read in the workload of unique values (docs/judging.md, "Values").
+
+The model is that of Jepsen's set test.  Clients `create` numbers, each once.  A `read` looks for one of them, and a
+`read-all` lists all that one server has.  Every function here takes the run's table.
+
+The rules:
+
+1.  A value is *committed* by the first op that acknowledges it, or that returns it after somebody tried to create it.
+2.  A *final read* is a `read-all` of a member that was invoked during or after full recovery.  A value is *lost* there
+    if the read lacks it, although it was committed before the `invoke`.  With `dirty_reads` it must also have been
+    acknowledged by then.
+3.  Any read is *stale* if it lacks a value that was committed at an earlier time than that of its `invoke`.
+4.  An answer that matches no `invoke` is neither final nor stale, since nobody knows when it was asked for.
+
+    create 7   invoke   ok                                       7 is committed from here on
+    read 7         invoke    ok null                             concurrent, so either answer is right
+    create 8   invoke        info                                8 may or may not be there ...
+    read 8                        ok 8                           ... and is committed from here on
+    read 7                        invoke   ok null               stale
+    read-all                                   ok [[1,6],[8,8]]  7 is lost on this server
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice, takewhile
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import msgspec
+
+from onethrone.checker.facts import clients
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.schema import InvalidValue
+
+LISTED_MAX: Final = 100
+"""Maximum number of values that a finding names.  The others are counted."""
+
+
+class Listing(NamedTuple):
+    """A `read-all` that has ended."""
+
+    invoke: Op
+    answer: Op
+    values: Intervals
+    """The numbers that it returned.  Those of an `info` only show progress, and prove nothing."""
+    lacking: list[int]
+    """The values that clients had tried to create, and that an `ok` did not return, in order."""
+
+
+class Phantom(NamedTuple):
+    """A read that returned `total` values which nobody had tried to create.  `sample` has the first of them."""
+
+    read: Op
+    total: int
+    sample: list[int]
+
+
+class Loss(NamedTuple):
+    """The `ok` of a final read, and the values that are lost on its server, in order."""
+
+    read: Op
+    values: list[int]
+
+
+class StaleRead(NamedTuple):
+    """A read that missed `value`, and the op that had committed it.  For a `read-all`, that is the oldest value."""
+
+    invoke: Op
+    ok: Op
+    value: int
+    commit: Op
+
+    @property
+    def age_ns(self) -> int:
+        """How long the value had been committed when the read began."""
+        return self.invoke.time - self.commit.time
+
+
+class Values:
+    """What became of each value, and of each read.
+
+    Attributes:
+        tried: By value, the first op of its `create`.
+        acknowledged: By value, the first `ok` of its `create`.
+        failed: Likewise, the first `fail`.
+        commits: By value, the op that committed it.
+        listings: Each `read-all` that has both its ops.
+        phantoms: The reads of values that nobody had tried to create.
+        mixed_up: The reads of one value that returned another.
+        stale: The stale reads.
+        fresh: The `ok` of each `read` that had to find its value, and did.
+        unanswered: Both ops of each `read` that ended as `fail` or `info`.
+        answered: The number of reads of both kinds that were `ok`.
+
+    Raises:
+        InvalidValue: An op is malformed.
+    """
+
+    def __init__(self, ops: dict[str, list[Op]]) -> None:
+        self.tried: dict[int, Op] = {}
+        self.acknowledged: dict[int, Op] = {}
+        self.failed: dict[int, Op] = {}
+        self.listings: list[Listing] = []
+        self.phantoms: list[Phantom] = []
+        self.mixed_up: list[Op] = []
+        self.stale: list[StaleRead] = []
+        self.fresh: list[Op] = []
+        self.unanswered: list[tuple[Op, Op]] = []
+        self.answered = 0
+        self._add_creates(ops.get("create", []))
+        self.commits = dict(self.acknowledged)
+        self._all_tried, self._listed = as_ranges(self.tried), Intervals()
+        self._add_listings(ops.get("read-all", []))
+        self._add_reads(ops.get("read", []))
+        for invoke, ok, _, lacking in self.listings:
+            if missed := [value for value in lacking if self.commits.get(value, ok).index < ok.index]:
+                oldest = min(missed, key=lambda value: self.commits[value].time)
+                if self.commits[oldest].time < invoke.time:
+                    self.stale.append(StaleRead(invoke, ok, oldest, self.commits[oldest]))
+
+    def _add_creates(self, ops: list[Op]) -> None:
+        for op in ops:
+            value = op.value
+            if type(value) is not int or value < 0:
+                raise InvalidValue(f"the value of 'create' must be a non-negative integer, not {value!r}", op.index)
+            first = self.tried.setdefault(value, op)
+            if op.type == "ok":
+                self.acknowledged.setdefault(value, op)
+            elif op.type == "fail":
+                self.failed.setdefault(value, op)
+            elif first is not op and op.type == "invoke":
+                advice = "a value is created once, and its invoke comes first"
+                raise InvalidValue(f"'create' of {value} was invoked or answered before; {advice}", op.index)
+        for value in sorted(self.failed.keys() & self.acknowledged.keys()):
+            before, now = sorted([self.failed[value], self.acknowledged[value]], key=attrgetter("index"))
+            message = f"'create' of {value} ended as {before.type!r} before, and now as {now.type!r}"
+            raise InvalidValue(f"{message}; it has one outcome", now.index)
+
+    def _add_listings(self, ops: list[Op]) -> None:
+        invokes = {}
+        for op in ops:
+            if op.type == "invoke":
+                invokes[op.process, op.server] = op
+                continue
+            listed = _parse_ranges(op) if op.type == "ok" or isinstance(op.value, list) else Intervals()
+            lacking = self._add_list(op, listed) if op.type == "ok" else []
+            if invoke := invokes.pop((op.process, op.server), None):
+                self.listings.append(Listing(invoke, op, listed, lacking))
+
+    def _add_list(self, ok: Op, listed: Intervals) -> list[int]:
+        """Returns the tried values that it lacks."""
+        self.answered += 1
+        later = takewhile(lambda value: self.tried[value].index > ok.index, reversed(self.tried))
+        tried = self._all_tried - as_ranges(later)
+        genuine, untried = listed & tried, listed - tried
+        for value in _numbers(genuine - self._listed):
+            if self.commits.get(value, ok).index >= ok.index:
+                self.commits[value] = ok
+        self._listed |= genuine
+        if untried:
+            total = sum(end - first for first, end in untried)
+            self.phantoms.append(Phantom(ok, total, list(islice(_numbers(untried), LISTED_MAX))))
+        return list(_numbers(tried - listed))
+
+    def _add_reads(self, ops: list[Op]) -> None:
+        invokes: dict[object, Op] = {}
+        for op in ops:
+            if op.type == "invoke":
+                invokes.setdefault(op.process, op)  # an answer may belong to the earliest of several
+            elif op.type == "ok":
+                self._add_answer(invokes.pop(op.process, None), op)
+            elif op.process in invokes:
+                self.unanswered.append((invokes.pop(op.process), op))
+
+    def _add_answer(self, invoke: Op | None, ok: Op) -> None:
+        key, result = ok.value if type(ok.value) is list and len(ok.value) == 2 else (None, None)
+        if type(key) is not int or key < 0:
+            raise InvalidValue(f"the value of 'read' has to be [key, result], not {ok.value!r}", ok.index)
+        if result is not None and type(result) is not int:
+            raise InvalidValue(f"the result of 'read' has to be a number or null, not {result!r}", ok.index)
+        self.answered += 1
+        commit = self.commits.get(key, ok)
+        if result is not None and result != key:
+            self.mixed_up.append(ok)
+        elif commit.index < ok.index:
+            if invoke is None or commit.time >= invoke.time:
+                return
+            if result is not None:
+                self.fresh.append(ok)
+            elif invoke.server == ok.server and invoke.value in (None, key, [key, None]):
+                self.stale.append(StaleRead(invoke, ok, key, commit))
+        elif result is not None and self.tried.get(key, ok).index < ok.index:
+            self.commits[key] = ok
+        elif result is not None:
+            self.phantoms.append(Phantom(ok, 1, [key]))
+
+
+def as_ranges(numbers: Iterable[int]) -> Intervals:
+    """Returns a set of numbers as spans."""
+    members = set(numbers)
+    successors = {number + 1 for number in members}
+    return Intervals(zip(sorted(members - successors), sorted(successors - members), strict=True))
+
+
+def _numbers(ranges: Intervals) -> Iterator[int]:
+    return chain.from_iterable(range(*span) for span in ranges)
+
+
+def _parse_ranges(ok: Op) -> Intervals:
+    try:
+        ranges = msgspec.convert(ok.value, list[tuple[int, int]])
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of 'read-all' has to be [[first, last], ...]: {error}", ok.index) from None
+    before = -1
+    for first, last in ranges:
+        if first <= before or last < first:
+            message = f"the value of 'read-all': the range [{first}, {last}] is empty or out of order"
+            raise InvalidValue(message, ok.index)
+        before = last
+    if ok.server is None:
+        raise InvalidValue("'read-all' needs \"server\", a host of the run's ensemble, not None", ok.index)
+    return Intervals((first, last + 1) for first, last in ranges)
+
+
+@derived
+def of(table: Table) -> Values:
+    """Returns what became of each value.  Raises InvalidValue if a client's op is malformed."""
+    return Values(clients.by_name(table))
+
+
+@derived
+def final_reads(table: Table) -> list[Listing]:
+    """Returns the final reads, whatever their outcome."""
+    return [
+        read
+        for read in of(table).listings
+        if clients.is_final(table, read.invoke) and read.answer.server is not None
+        if read.answer.time not in table.when("outsider", of=read.answer.server).may
+    ]
+
+
+@derived
+def last_reads(table: Table) -> dict[str, list[Listing]]:
+    """Returns them by server, without those of a test's checkpoint that more faults followed."""
+    storm = max((op.index for op in table.ops("phase") if op.value.phase == "storm"), default=-1)
+    reads: dict[str, list[Listing]] = {}
+    for read in final_reads(table):
+        if read.answer.index > storm:
+            reads.setdefault(str(read.answer.server), []).append(read)
+    return reads
+
+
+def read_at_the_end(table: Table) -> list[str]:
+    """Returns the servers of which one of the `last_reads` is `ok`."""
+    return sorted(host for host, reads in last_reads(table).items() if any(one.answer.type == "ok" for one in reads))
+
+
+@derived
+def losses(table: Table) -> list[Loss]:
+    """Returns the final reads that have lost values."""
+    return list(_missing(table, of(table).acknowledged if table.run.dirty_reads else of(table).commits))
+
+
+@derived
+def lost(table: Table) -> set[int]:
+    """Returns the values that are lost on some server."""
+    return {value for loss in losses(table) for value in loss.values}
+
+
+@derived
+def dirty(table: Table) -> set[int]:
+    """Returns the values that were only read and then vanished, which `dirty_reads` allows."""
+    vanished = (value for loss in _missing(table, of(table).commits) for value in loss.values)
+    return {value for value in vanished if value not in of(table).acknowledged} - lost(table)
+
+
+def _missing(table: Table, commits: dict[int, Op]) -> Iterator[Loss]:
+    for invoke, answer, _, lacking in final_reads(table):
+        if values := [value for value in lacking if commits.get(value, invoke).index < invoke.index]:
+            yield Loss(answer, values)
+
+
+def count_exposed(table: Table, ops: Iterable[Op], *, before_ns: int = 0, after_ns: int = 0) -> int:
+    """Counts the ops that met a verified fault, or came this close to one.  Only those test a promise.
+
+    A fault lasts from the `ok` of its start to that of its stop.  A request, such as to step down, lasts an instant.
+    """
+    spans = []
+    for fault in table.faults:
+        if fault.started and not fault.met_nothing:
+            last = fault.stopped if fault.disturbs_servers else fault.started
+            spans.append((fault.started.time - before_ns, last.time + after_ns + 1 if last else FOREVER))
+    times = sorted([op.time for op in ops])
+    return sum(bisect_left(times, until) - bisect_left(times, since) for since, until in Intervals(spans))

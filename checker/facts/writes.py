@@ -1,0 +1,150 @@
+"""When clients tried to write, and when they succeeded (docs/judging.md, "Clients").
+
+Only the class of an op matters here (`checker.facts.clients`), so every workload has these facts.  An *attempt* is a
+write, or a writer's failed connection.  A conditional write that was refused (`fail`) is none: it shows nothing.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import chain, pairwise
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from onethrone.checker.facts import clients
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.results import Reason
+
+GAP_NS: Final = 1_000_000_000
+"""Acknowledgements that are at most this far apart, and at most the time of failure detection, leave no gap."""
+
+_time = attrgetter("time")
+
+
+class Attempt(NamedTuple):
+    """A write, or a writer's failed connection."""
+
+    invoke: Op
+    answer: Op | None
+
+    @property
+    def is_ok(self) -> bool:
+        """Whether it was acknowledged."""
+        return self.answer is not None and self.answer.type == "ok"
+
+
+def _paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
+    """Pairs each `invoke` up to this index with its answer.  If a process has several open, the value decides."""
+    waiting: dict[object, list[Op]] = {}
+    for op in ops:
+        key = (op.process, op.f)
+        if op.type == "invoke":
+            waiting.setdefault(key, []).append(op)
+        elif invokes := waiting.get(key):
+            position = next((n for n in reversed(range(len(invokes))) if invokes[n].value == op.value), -1)
+            yield Attempt(invokes.pop(position), op)
+            if not invokes:
+                del waiting[key]
+        if op.index >= last_index and all(invokes[0].index > last_index for invokes in waiting.values()):
+            return
+    yield from (Attempt(op, None) for invokes in waiting.values() for op in invokes)
+
+
+@derived
+def _writes(table: Table) -> list[Op]:
+    if table is not table.written:
+        return []
+    conditional = clients.of_class(table, "conditional")
+    refused = {op.index for one in _paired(conditional) if one.answer and one.answer.type == "fail" for op in one if op}
+    return clients.merged([clients.of_class(table, "write"), [op for op in conditional if op.index not in refused]])
+
+
+@derived
+def _ops(table: Table) -> list[Op]:
+    if table is not table.written or (table.run.workload and not _writes(table)):  # its clients may be readers
+        return []
+    return clients.merged([_writes(table), clients.of_class(table, "connect")])
+
+
+@derived
+def _invokes(table: Table) -> list[Op]:
+    return sorted([op for op in _ops(table) if op.type == "invoke"], key=_time)
+
+
+@derived
+def acknowledgements(table: Table) -> list[Op]:
+    """Returns the `ok` of each write."""
+    return [op for op in _writes(table) if op.type == "ok"]
+
+
+@derived
+def served(table: Table) -> Intervals:
+    """Returns the times in which the group kept acknowledging writes, through any server."""
+    times = sorted([op.time for op in acknowledgements(table)])
+    gap_ns = min(GAP_NS, table.run.detection_ns)
+    gaps = [(last + 1, time) for last, time in pairwise([-FOREVER - 1, *times, FOREVER]) if time - last > gap_ns]
+    return ALWAYS - Intervals(gaps)
+
+
+@derived
+def load(table: Table) -> Intervals:
+    """Returns when writers were at work: from their first op on, except from a final read to their next `invoke`."""
+    if not (ops := _ops(table)):
+        return Intervals()
+    breaks = [
+        (read.time, next((op.time for op in _from(ops, read.index) if op.type == "invoke"), FOREVER))
+        for read in clients.final_invokes(table)
+    ]
+    return Intervals([(ops[0].time, FOREVER)]) - Intervals(breaks)
+
+
+def _from(ops: list[Op], index: int) -> Iterator[Op]:
+    return (ops[position] for position in range(bisect_left(ops, index, key=attrgetter("index")), len(ops)))
+
+
+def attempts(table: Table, since: int, until: int) -> list[Attempt]:
+    """Returns the attempts that began within a span, in ns, in that order."""
+    first, end = (bisect_left(_invokes(table), time, key=_time) for time in (since, until))
+    if not (indexes := {op.index for op in _invokes(table)[first:end]}):
+        return []
+    paired = _paired(_from(_ops(table), min(indexes)), max(indexes))
+    return sorted((one for one in paired if one.invoke.index in indexes), key=attrgetter("invoke.time"))
+
+
+def longest_wait(table: Table, since: int, until: int) -> Span | None:
+    """Returns the longest part of a span in which clients waited for a write to succeed; None if they sent none.
+
+    They wait from when a write is sent or a request goes wrong, until an acknowledgement or the final reads.
+    """
+    if not _writes(table):
+        return None
+    others = chain(clients.of_class(table, "read"), clients.of_class(table, "connect"))
+    errors = [op for op in others if op.type in {"fail", "info"} and op.f != clients.FINAL_READ]
+    ops = clients.merged([_writes(table), errors, clients.final_invokes(table)])
+    names = {f for f in clients.by_name(table) if clients.class_of(f, table.run) in ("write", "conditional")}
+    longest, began, under_way = (0, since), FOREVER, 0
+    for op in ops:
+        if op.f in names:
+            under_way += 1 if op.type == "invoke" else -1 if under_way else 0
+        if op.type == "ok" or (op.f == clients.FINAL_READ and not under_way):
+            if op.time - began > longest[0]:
+                longest = max(longest, _clipped(began, op.time, since, until))
+            began = op.time if under_way else FOREVER
+        elif op.time < began:
+            began = op.time
+    length_ns, began = max(longest, _clipped(began, ops[-1].time if until == FOREVER else until, since, until))
+    return began, began + length_ns
+
+
+def _clipped(began: int, ended: int, since: int, until: int) -> tuple[int, int]:
+    """The length and the start of the part of a wait that lies in a span."""
+    return min(ended, until) - max(began, since), max(began, since)
+
+
+def none_acknowledged(table: Table) -> Reason:
+    """Returns the reason of a run in which no write succeeded, with the last error."""
+    error = next((f"; clients got {op.error[:200]!r}" for op in reversed(_ops(table)) if op.error), "")
+    return Reason("no-writes", f"no write was acknowledged{error}")

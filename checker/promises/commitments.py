@@ -1,0 +1,165 @@
+"""What a server has to remember, for the promises `epochs`, `votes` and `stored`.
+
+The model.  A *commitment* is an epoch, or a vote in an epoch, that a server reported or had on its disk.  A later one
+has to *keep* it: it has a higher epoch, or the same epoch and the same vote.  Only the reports of one server are
+compared, in its own order.  A member that is added with empty data is a new server.
+
+A line in a log may precede the sync, so a correct server that dies may lose what it has only logged.  The rules:
+
+1.  A commitment binds the process that made it.  It outlasts the process if it was read from the disk, or if the system
+    reports only what it has stored or sent (`RunOp.binding_reports`).
+2.  It also does if another server *witnessed* it before it was lost.  That server voted for this one in the epoch, or
+    followed it.  Or it won the epoch, and lists this server's vote or had no quorum without it: the others voted
+    differently, or were down, paused or cut off throughout the election.
+3.  Any other loss makes the promise unknown if the server had time for the sync.  Otherwise it is no finding.
+
+    n1 logs a vote for n2 in 5, dies, and then votes for n3 in 5     n2 won 5:    a double vote; n3 voted for itself
+                                                                     nobody won:  n1 may never have sent the first
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import NamedTuple
+
+from onethrone.checker.facts.fact import IMPAIRING
+from onethrone.checker.facts.leaderships import hosts_of, quorum_at
+from onethrone.checker.facts.servers import REPORTS, is_same_process, new_servers
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import ViolationType
+from onethrone.checker.results import Reason
+from onethrone.checker.schema import Granted, RunOp
+
+UNWITNESSED = Reason("unwitnessed", "a line in a log may precede the sync, and no other server shows that it acted")
+
+SYNC_NS = 1_000_000_000
+"""The time that a healthy server gets for a sync, unless its failure detection takes longer."""
+
+
+class Commitment(Granted):
+    """The vote in an `op`.  A mere epoch is a vote for nobody."""
+
+    op: Op
+
+    def describe_vote(self, run: RunOp) -> str:
+        """Returns "a vote for n3 in epoch 5", or "no vote in epoch 5"."""
+        vote = "no vote" if self.to == "nobody" else f"a vote for {run.host(self.to)}"
+        return f"{vote} in {run.words.epoch} {self.epoch}"
+
+
+def commitment_in(op: Op, field: str) -> Commitment | None:
+    """Returns the commitment in a field of a report, such as `granted` or `accepted_epoch`, if it has that field."""
+    if (value := getattr(op.value, field, None)) is None:
+        return None
+    return Commitment(value.epoch, value.to, op) if field == "granted" else Commitment(value, "nobody", op)
+
+
+@derived
+def by_server(table: Table) -> list[list[Op]]:
+    """Returns the reports of each server, without the states that only repeat the epochs and the vote."""
+    servers: list[list[Op]] = []
+    new_starts = {op.index for op in new_servers(table) if op.f == "started"}
+    unowned = {op.index for op in new_servers(table) if op.f == "stored"}  # the disk may have been emptied already
+    for reports in table.by_host(*REPORTS).values():
+        servers.append([])
+        previous = None
+        for op in reports:
+            state = op.value
+            fields = op.f == "state" and (state.accepted_epoch, state.current_epoch, state.granted, state.epoch)
+            if (not fields or fields != previous) and op.index not in unowned:
+                if op.index in new_starts:
+                    servers.append([])
+                servers[-1].append(op)
+                previous = fields
+    return servers
+
+
+# ---- losses ----------------------------------------------------------------------------------------------------------
+
+
+class Loss(NamedTuple):
+    """A commitment that was `lost`, and the `later` one that shows it."""
+
+    lost: Commitment
+    later: Commitment
+    witness: Op | None = None
+    is_proven: bool = True
+
+    def report(self, findings: Findings, kind: ViolationType, message: str, **numbers: int) -> None:
+        """Adds it to the findings of a promise."""
+        op = self.later.op
+        if self.witness is not None:
+            message += f", although {self.witness.process} had relied on it (op {self.witness.index})"
+        finding = findings.new(kind, message, [self.lost.op.index, op.index], [str(op.process)], op.time, **numbers)
+        findings.append(finding, ("presence", "order"), None if self.is_proven else UNWITNESSED)
+
+
+def find_loss(table: Table, held: list[Commitment], later: Commitment, are_binding: bool) -> Loss | None:
+    """Applies the rules to the commitments that a server `held`, oldest first.  Returns the newest that counts."""
+    if not held or later.keeps(held[-1]):
+        return None
+    lost = list(takewhile(lambda earlier: not later.keeps(earlier), reversed(held)))
+    for earlier in lost:
+        if are_binding or earlier.op.f == "stored" or is_same_process(table, earlier.op, later.op):
+            return Loss(earlier, later)
+        for witness in _witnesses(table, earlier):
+            if witness.latest < later.op.earliest or later.contradicts(earlier):  # else it may have committed anew
+                return Loss(earlier, later, witness)
+    return next((Loss(earlier, later, is_proven=False) for earlier in lost if _had_time(table, earlier.op)), None)
+
+
+def hold(held: list[Commitment], later: Commitment) -> None:
+    """Adds a commitment, and drops those that it does not keep, so that one loss is one finding."""
+    while held and not later.keeps(held[-1]):
+        held.pop()
+    held.append(later)
+
+
+def _had_time(table: Table, op: Op) -> bool:
+    until = op.latest + max(SYNC_NS, table.run.detection_ns)
+    return not table.when(*IMPAIRING, "starved", of=str(op.process)).may.overlapping(op.latest, until)
+
+
+# ---- witnesses -------------------------------------------------------------------------------------------------------
+
+
+@derived
+def _states_by_epoch(table: Table) -> dict[int, list[Op]]:
+    states = defaultdict(list)
+    for op in table.ops("state"):
+        state = op.value
+        for epoch in {state.epoch, state.accepted_epoch, state.granted and state.granted.epoch} - {None}:
+            states[epoch].append(op)
+    return states
+
+
+def _witnesses(table: Table, commitment: Commitment) -> Iterator[Op]:
+    """Applies rule 2."""
+    run, host, epoch = table.run, str(commitment.op.process), commitment.epoch
+    states, sid = _states_by_epoch(table).get(epoch, []), run.sid(host)
+    votes = [vote for op in states if (vote := commitment_in(op, "granted")) and vote.epoch == epoch]
+    roles = [op for op in states if op.value.epoch == epoch and not op.value.epoch_inferred]
+    wins = {str(op.process): op for op in reversed(roles) if op.value.established}
+    if commitment.to in ("nobody", sid):
+        yield from (vote.op for vote in votes if vote.to == sid and vote.op.process != host)
+        yield from (op for op in roles if host in wins and op.value.role == "FOLLOWING" and op.value.leader == sid)
+    choices = {(str(vote.op.process), run.host(vote.to)) for vote in votes if vote.to != "nobody"}
+    choices |= {(candidate, candidate) for candidate in [*wins, *(choice for _, choice in choices)]}
+    for leader, won in wins.items():
+        if leader != host and commitment.to in ("nobody", run.sid(leader)):
+            against = {voter for voter, _ in choices} | _out_of_reach(table, leader, states[0].earliest, won.latest)
+            others = {voter for voter in run.ensemble if voter not in against or (voter, leader) in choices} - {host}
+            listed = hosts_of(table, (won.value.evidence and won.value.evidence.epoch_acks) or ())
+            if host in listed or not quorum_at(table, won.time).may_be_quorum(others):
+                yield won
+
+
+def _out_of_reach(table: Table, leader: str, since: int, until: int) -> set[str]:
+    """The servers from which the leader surely received nothing in a span."""
+    rows = table.rows("down", "paused", "stopped", "drops")
+    facts = [fact for fact, extent in rows if not extent.sure.gaps(since, until + 1)]
+    return {fact.peer or fact.host for fact in facts if fact.kind != "drops" or fact.host == leader}

@@ -1,0 +1,113 @@
+"""Valid is earned: why a run tested too little, whatever its promises say (docs/judging.md, "The verdict")."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from onethrone.checker import account, catalog
+from onethrone.checker.facts import clients, doubts, members
+from onethrone.checker.facts.candidates import lease_of
+from onethrone.checker.facts.fact import IMPAIRING
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.history.custom import is_custom
+from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
+from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.checker.promises import no_crash
+from onethrone.checker.results import Reason, Result, seconds
+
+NOTHING_JUDGED = Reason("nothing-judged", "no promise is judged")
+FAULTS_UNKNOWN = Reason("faults-unknown", "logs do not say which faults were active, so they cannot prove a run valid")
+MEMBER_KINDS = ("add-member", "remove-member", "replace-member")
+"""The faults that ask for a change.  One that is refused at once has no `reconfigure` to show that."""
+NO_CHANGE = Reason("no-change", "changes of membership were asked for, and none took effect")
+NO_FAULT = Reason("no-fault", "no fault was verified")
+
+
+def effective_faults(table: Table) -> list[Fault]:
+    """Returns the faults that were verified, and met something."""
+    return [fault for fault in table.faults if fault.started and not fault.met_nothing]
+
+
+def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
+    """Yields the reasons for unknown that concern the whole run, given the results of the built-in promises."""
+    if not table.run.faults_known:
+        yield FAULTS_UNKNOWN
+    if table.end is None:
+        yield Reason("cut-off", "the history was cut off: it has no end op; the promises were checked up to the cut")
+    elif not table.end.complete:
+        yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
+    yield from (doubt.reason for doubt in doubts.defects(table))
+    yield from members.reasons(table)
+    if table.run.faults_known:
+        yield from (
+            _of_servers(table) if table.run.lease is None else [*no_crash.store_reasons(table), *_of_candidates(table)]
+        )
+        if not any(reason.code == TURNS_UNCLEAR for one in results.values() if one.judged for reason in one.unknown):
+            yield from _of_faults(table)  # else the run has stopped before its first fault, for that reason
+        if not any(result.judged and not catalog.promises()[name].presumed for name, result in results.items()):
+            yield NOTHING_JUDGED
+    yield from _of_workload(table)
+
+
+def _of_servers(table: Table) -> Iterator[Reason]:
+    groups = table.groups.values()
+    if not any(op.value.established for group in groups for op in group.ops("state")):
+        yield Reason("no-leader-ever", "no leader was ever established")
+    if any(map(_was_always_starved, groups)):
+        yield Reason("starved", "every host was starved of CPU time for as long as its server took part")
+    if table.run.must_recover and "convergence" in table.run.unjudged:
+        for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
+            if any(account.led(group).first_from(since) == FOREVER for group in groups):
+                yield Reason("no-recovery", "nobody led in full recovery, and no bound says how long that may take")
+
+
+def _of_candidates(table: Table) -> Iterator[Reason]:
+    if not table.ops("act"):
+        yield Reason("no-leader-ever", "no candidate ever acted")
+    lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
+    if lengths_ns and max(lengths_ns) < lease.duration_ns:
+        lengths = f"of {lease.duration_s:g} s; the longest took {seconds(max(lengths_ns))} s"
+        yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
+    if table.ops("act") and not has_moved(table):
+        yield Reason("lead-never-moved", NEVER_MOVED)
+
+
+def _sure_length_ns(table: Table, fault: Fault) -> int:
+    until = next((op.time for op in fault.ops if op.value.step == "stop"), table.last_time)
+    return until - fault.started.time if fault.started else 0
+
+
+def _was_always_starved(table: Table) -> bool:
+    return all(
+        table.when("starved", of=host).may and not table.when("starved", *IMPAIRING, of=host).may.gaps(0, FOREVER)
+        for host in table.run.voters
+    )
+
+
+def _of_faults(table: Table) -> Iterator[Reason]:
+    effective, changes = effective_faults(table), members.changes(table)
+    was_asked = changes.invokes or any(fault.f in MEMBER_KINDS for fault in table.faults)
+    may_have_changed = changes.decided or changes.membership.has_undecided or changes.contradictions
+    if was_asked and not (may_have_changed or table.run.default_faults):
+        yield NO_CHANGE
+    elif not effective and not changes.decided:
+        is_verified = any(fault.started for fault in table.faults)
+        yield (
+            Reason("no-fault", "no fault met a single packet, sync or lookup, so none tested anything")
+            if is_verified
+            else NO_FAULT
+        )
+    elif effective and all(fault.value.cuts_clients for fault in effective) and table.run.lease is None:
+        has_writers = clients.of_class(table, "write") or clients.of_class(table, "conditional")
+        if not has_writers and not any(is_custom(op) and op.type == "ok" for op in table.record.clients):
+            yield Reason("no-fault", "the faults only cut clients off, and no client ran, so they tested nothing")
+
+
+def _of_workload(table: Table) -> Iterator[Reason]:
+    """A client that is simply broken must not make the promises about its operations hold."""
+    if table.run.workload and not any(op.type == "ok" and is_custom(op) for op in table.record.clients):
+        error = next((op.error for op in table.record.clients if op.error and is_custom(op)), None)
+        why = f"; the first error: {error[:200]!r}" if error else ""
+        yield Reason("workload-failed", f"no operation of your workload succeeded{why}")

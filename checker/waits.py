@@ -1,0 +1,228 @@
+"""The one rule of all promises about time (docs/judging.md, "Waits").
+
+The model.  Such a promise says when some hosts have a `Duty`, and what meets it.  It says so twice: with every doubt
+settled for the system (*mild*), and against it (*harsh*).  A `Wait` is a part of a duty in which it is not met.
+
+    mild wait > bound: a violation        harsh wait <= bound: fine        otherwise: unknown, naming the doubt
+
+The rules:
+
+1.  The bound grows by what small faults and wrong names can add.
+2.  The mild clock stops while one of the hosts may be starved, or a step of the nemesis is about to fail.  It starts
+    again after a possible stall, and after each `Doubt`.
+3.  The harsh clock stops for the time a host is known to have lost, and while the nemesis awaits a clear answer.  It
+    starts again after a measured stall.  These excuses count only if they add up to at most one bound, in a wait of at
+    most three.  Otherwise a few stalls could explain an outage of any length.
+
+Example: the bound is 3 s.  Nobody leads for 5 s, and the new leader's report has an error of 1 s.  The mild wait is
+4 s, so that is a violation.  With an error of 2.5 s the waits are 2.5 s and 7.5 s, and the run is unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from onethrone.checker.facts import names, sizes, starvation
+from onethrone.checker.facts.fact import Doubt
+from onethrone.checker.facts.intervals import NEVER, Intervals
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.results import Reason, seconds
+
+
+class Duty(NamedTuple):
+    """From `since` to `until`, these hosts must never go for longer than the bound without being `met`.  All in ns."""
+
+    hosts: frozenset[str]
+    since: int
+    until: int
+    bound_ns: int
+    met: Intervals = NEVER
+    paused: Intervals = NEVER
+    """When the clock stops, without starting again."""
+    doubts: Sequence[Doubt] = ()
+    """Those that only this promise has, such as a witness against the reports."""
+    askers: frozenset[str] = frozenset()
+    """The hosts whose wrong names add to the bound, if not all do."""
+
+
+class Wait(NamedTuple):
+    """A part of a duty in which its clock never started again.  All times are in ns."""
+
+    duty: Duty
+    since: int
+    until: int
+    counted: Intervals
+    """When the clock ran."""
+    bound_ns: int
+    """The duty's, and what faults add to it."""
+    harsh_until: int = 0
+    """For an overdue mild wait, when the same outage ends in the harsh reading."""
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the clock exceeded the bound."""
+        return self.counted.length_ns > self.bound_ns
+
+    @property
+    def overdue_at(self) -> int:
+        """When the bound ran out; `FOREVER` if it did not."""
+        return self.counted.after(self.bound_ns)
+
+    @property
+    def numbers(self) -> dict[str, float]:
+        """The `Violation.numbers` of every wait, in seconds."""
+        lengths = {"duration_s": self.until - self.since, "waited_s": self.counted.length_ns, "bound_s": self.bound_ns}
+        return {name: seconds(ns) for name, ns in lengths.items()}
+
+    def part(self, since: int, until: int) -> Wait:
+        """Returns a part of it, as a wait of its own."""
+        return Wait(self.duty, since, until, self.counted.within(since, until), self.bound_ns)
+
+    def describe_bound(self) -> str:
+        """Describes the bound and the excused time, for a message."""
+        excused_ns = self.until - self.since - self.counted.length_ns
+        return f"bound {seconds(self.bound_ns)} s" + (f"; {seconds(excused_ns)} s excused" if excused_ns else "")
+
+
+class Measurement(NamedTuple):
+    """What the two readings of a promise show."""
+
+    waits: list[Wait]
+    """All mild waits."""
+    unclear: list[tuple[Wait, Reason]]
+    """The harsh waits that exceed the bound although no mild one does, each with the doubt that separates them."""
+
+    @property
+    def overdue(self) -> list[Wait]:
+        """The violations."""
+        return [wait for wait in self.waits if wait.is_overdue]
+
+    @property
+    def longest_s(self) -> float:
+        """The most that counted against the bound."""
+        return seconds(max((wait.counted.length_ns for wait in self.waits), default=0))
+
+    def reasons(self, predicate: str) -> list[Reason]:
+        """Returns a reason for each unclear wait.  `predicate` follows the hosts: "had no common leader"."""
+        return [
+            Reason(
+                doubt.code,
+                f"{', '.join(sorted(wait.duty.hosts))} {predicate} for {seconds(wait.counted.length_ns)} s starting at "
+                f"{seconds(wait.since)} s (bound {seconds(wait.bound_ns)} s), but {doubt.message}",
+                doubt.servers or tuple(sorted(wait.duty.hosts)),
+            )
+            for wait, doubt in self.unclear
+        ]
+
+
+def measure(table: Table, mild: Sequence[Duty], harsh: Iterable[Duty]) -> Measurement:
+    """Measures the waits of both readings.  `harsh` may cover the same time in several ways, and the worst counts."""
+    waits = [wait for duty in mild for wait in mild_waits(table, duty)]
+    overruns = [wait for duty in harsh for wait in _harsh_overruns(table, duty)]
+    for position, wait in enumerate(waits):
+        if wait.is_overdue:
+            ends = (other.until for other in overruns if other.since <= wait.since)
+            waits[position] = wait._replace(harsh_until=max(ends, default=0))
+    reported = [wait for wait in waits if wait.is_overdue]
+    doubts, unclear = [doubt for duty in mild for doubt in duty.doubts], []
+    for wait in overruns:
+        if not any(_is_same_outage(wait, other) for other in reported):
+            unclear.append((wait, _name_doubt(table, wait, [*wait.duty.doubts, *doubts])))
+            reported.append(wait)
+    return Measurement(waits, unclear)
+
+
+def mild_waits(table: Table, duty: Duty) -> Iterator[Wait]:
+    """Yields the waits of a duty by rule 2."""
+    doubts = Intervals((doubt.since, doubt.until) for doubt in duty.doubts)
+    for whole in _waits(table, duty):
+        starved = starvation.near(table, duty.hosts, whole.since, whole.until)
+        lost = starvation.may_have_lost(starved, whole.since, whole.until)
+        wait = whole._replace(counted=whole.counted - lost - table.when("failing").may)
+        stalls = _stalls(table, starved)
+        restarts = doubts | Intervals((stall.earliest, stall.latest) for stall in stalls if not stall.stood_still)
+        for span in Intervals(_in_doubt(table, duty.hosts).gaps(whole.since, whole.until)) - restarts:
+            yield from _split_by_standstills(wait.part(*span), [stall for stall in stalls if stall.stood_still])
+
+
+def _stalls(table: Table, starved: list[starvation.Period]) -> list[starvation.Period]:
+    return [period for period in starved if period.delay_ns >= table.run.detection_ns]
+
+
+@derived
+def _in_doubt(table: Table, hosts: frozenset[str]) -> Intervals:
+    return Intervals((doubt.since, doubt.until) for doubt in table.doubts if doubt.concerns(["wait"], hosts))
+
+
+def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterator[Wait]:
+    """Each starts the clock again once, at an unknown point of its period.  The mildest is the last that helps."""
+    for stall in stalls:
+        time = max(stall.earliest, min(stall.latest, wait.overdue_at))
+        if wait.since < time < wait.until:
+            yield wait.part(wait.since, time)
+            wait = wait.part(time, wait.until)
+    yield wait
+
+
+def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
+    """Yields the waits of a duty that exceed the bound by rule 3.  A standstill may lie at either end of its period."""
+    for wait in _waits(table, duty, longer_than_ns=duty.bound_ns):
+        counted = wait.counted - table.when("starved", of=duty.hosts).sure - table.when("unanswered", "failing").sure
+        stalls = _stalls(table, starvation.near(table, duty.hosts, wait.since, wait.until))
+        early = table.when("stalled", of=duty.hosts).sure
+        late = Intervals((one.until - one.delay_ns if one.stood_still else one.since, one.until) for one in stalls)
+        parts = [*early.gaps(wait.since, wait.until), *late.gaps(wait.since, wait.until)]
+        longest_ns = max((counted.within(*part).length_ns for part in parts), default=0)
+        excused_ns = wait.counted.length_ns - counted.length_ns
+        if max(longest_ns, excused_ns) > wait.bound_ns or wait.counted.length_ns > 3 * wait.bound_ns:
+            yield wait
+
+
+def _waits(table: Table, duty: Duty, longer_than_ns: int = 0) -> Iterator[Wait]:
+    """Yields the waits before any excuse, with the bound of rule 1."""
+    for since, until in duty.met.gaps(duty.since, min(duty.until, table.judged_until)):
+        if until - since > longer_than_ns:
+            added_ns = sizes.allowed_ns(table, duty.bound_ns, since, until)
+            added_ns += names.allowances(table, duty.askers or duty.hosts).within(since, until).length_ns
+            yield Wait(duty, since, until, Intervals(duty.paused.gaps(since, until)), duty.bound_ns + added_ns)
+
+
+def _is_same_outage(one: Wait, other: Wait) -> bool:
+    shared_ns = min(one.until, other.until) - max(one.since, other.since)
+    return 2 * shared_ns > one.duty.bound_ns and not one.duty.hosts.isdisjoint(other.duty.hosts)
+
+
+def _name_doubt(table: Table, wait: Wait, own: Sequence[Doubt]) -> Reason:
+    """Returns the likeliest reason why the mild reading of a wait is so much shorter."""
+    span, hosts = (wait.since, wait.until), wait.duty.hosts
+    edge_ns = min(wait.counted.length_ns - wait.bound_ns, wait.bound_ns) // 2  # a doubt out there explains little
+    near = [
+        one for one in (*table.doubts, *own) if one.since < wait.until - edge_ns and wait.since + edge_ns < one.until
+    ]
+    doubts = [doubt.reason for doubt in near if doubt.concerns(["wait"], hosts)]
+    if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
+        message = f"{', '.join(crashed)} had stopped, and no verified fault explains that"
+        doubts.insert(0, Reason("crashed", message, tuple(crashed)))
+    if unverified := ", ".join(_unverified(table, *span)):
+        doubts.append(Reason("in-doubt", f"a fault may have been active that was never verified ({unverified})"))
+    if starved := [host for host in table.hosts("starved", *span) if host in hosts]:
+        doubts.append(Reason("starved", f"{', '.join(starved)} ran short of CPU time then", tuple(starved)))
+    if table.when("changing", "joining").may.overlapping(*span):
+        doubts.append(Reason("in-doubt", "a change of members was undecided then"))
+    if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
+        doubts.append(Reason("crashed", f"{', '.join(looping)} kept exiting then", tuple(looping)))
+    if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
+        doubts.append(Reason("in-doubt", "this history is too old to say whether its faults were large enough"))
+    pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
+    if not doubts and all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= wait.until):
+        doubts.append(Reason("in-doubt", "the hosts were slow to verify a fault"))
+    return doubts[0] if doubts else Reason("clock-error", "the hosts' clocks are too uncertain to tell")
+
+
+def _unverified(table: Table, since: int, until: int) -> Iterator[str]:
+    for fault in table.faults:
+        if fault.since < until and since < fault.until:
+            extents = sizes.large_effects(table.root, fault).values()
+            if any(extent.may.within(since, until) - extent.sure - fault.pending("ok") for extent in extents):
+                yield f"{fault.f} {fault.name}"

@@ -1,0 +1,126 @@
+"""Notices the death of a child that serves, which a supervisor or a master process would hide.
+
+The model.  A process below a server's first one *serves* if it listens on a TCP or UDP port, or holds a connection that
+was accepted.  We hold a pidfd for each.  From Linux 6.15 on, that has the exit status even after the parent took it.
+
+The rules:
+
+1.  An exit with 0 or by SIGTERM is not reported: that is how a system stops its own children.
+2.  Without a status, only the death of a listener is reported.  Its last lines may still show an abort.
+3.  A death is reported after FOLLOW_S.  If the server exits by itself meanwhile, that is the same exit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import struct
+import time
+from typing import Any, NamedTuple
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.server import exits, sockets
+from onethrone.nemesis.injector.server.process_tree import ProcessTree
+
+SYS_PIDFD_OPEN = 434
+SCAN_S = 0.5
+"""Seconds between searches for new children."""
+FOLLOW_S = 3.0
+"""Seconds that a wrapper may need to exit after its child."""
+CHILDREN_MAX = 200
+"""Maximum number of children that are watched at once."""
+REPEATS_MAX = 20
+"""Maximum number of deaths with the same status that are reported in one life of a server."""
+# linux/pidfd.h.  The first version of struct pidfd_info begins with a mask, and ends with the exit status.
+_PIDFD_GET_INFO, _PIDFD_INFO_EXIT, _INFO = 0xC040FF0B, 8, struct.Struct("Q52xi")
+
+
+class _Child(NamedTuple):
+    program: str
+    listens: bool
+    pidfd: int | None
+
+
+class Children:
+    """The children in one life of the server with this definition."""
+
+    def __init__(self, tree: ProcessTree, definition: dict[str, Any]) -> None:
+        self._tree, self._definition = tree, definition
+        self._watched: dict[linux.Identity, _Child] = {}
+        self._scan_at = time.monotonic() + SCAN_S
+        self._offsets = (self._output_size(),) * 2
+        """The size of the output at the last two scans.  A child's last words come after the earlier one."""
+        self._codes: list[int | None] = []
+        self._deaths: list[dict[str, Any]] = []
+
+    def poll(self) -> list[dict[str, Any]]:
+        """Returns the fields of the events `child-exited` that are due.  Called several times a second."""
+        for process in [process for process in self._watched if not linux.alive(process)]:
+            self._note_death(process)
+        if time.monotonic() >= self._scan_at:
+            self._scan()
+        due = [one for one in self._deaths if time.monotonic_ns() - one["host_time"] > FOLLOW_S * 1e9]
+        del self._deaths[: len(due)]
+        return due
+
+    def close(self) -> list[dict[str, Any]]:
+        """The server has ended.  Returns the events that were not due yet."""
+        for process in list(self._watched):
+            self._forget(process)
+        return self._deaths
+
+    def _scan(self) -> None:
+        self._scan_at, self._offsets = time.monotonic() + SCAN_S, (self._offsets[1], self._output_size())
+        unwatched = {process.identity for process in self._tree.members()}.difference(self._watched, [self._tree.first])
+        held = {process: sockets.held_by(process.pid) for process in unwatched}
+        if not any(held.values()):
+            return
+        listening, accepted = sockets.serving()
+        for process, inodes in held.items():
+            if inodes & (listening | accepted) and len(self._watched) < CHILDREN_MAX:
+                program = os.path.basename(linux.program(process.pid) or "")
+                self._watched[process] = _Child(program, bool(inodes & listening), _open_pidfd(process.pid))
+
+    def _note_death(self, process: linux.Identity) -> None:
+        child = self._watched[process]
+        status = linux.zombie_status(process) or _reaped_status(child.pidfd)
+        if status is None and os.path.exists("/proc/%d" % process.pid):  # its parent has yet to take the status
+            return
+        self._forget(process)
+        code = None if status is None else os.waitstatus_to_exitcode(status)
+        is_usual = code in (0, -signal.SIGTERM, 128 + signal.SIGTERM) or (code is None and not child.listens)
+        if is_usual or self._codes.count(code) >= REPEATS_MAX:
+            return
+        self._codes.append(code)
+        fields = {"pid": process.pid, "program": child.program, "host_time": time.monotonic_ns()}
+        ending = {} if code is None else {"how": "signal" if code < 0 else "exit", "code": abs(code)}
+        self._deaths.append({**fields, **ending, **exits.inspect(self._definition, code or 0, self._offsets[0])})
+
+    def _forget(self, process: linux.Identity) -> None:
+        if (pidfd := self._watched.pop(process).pidfd) is not None:
+            os.close(pidfd)
+
+    def _output_size(self) -> int:
+        with contextlib.suppress(OSError):
+            return os.path.getsize(self._definition["stdout"])
+        return 0
+
+
+def _open_pidfd(pid: int) -> int | None:
+    """Some builds of Python lack a function for this call."""
+    try:
+        import ctypes
+    except ImportError:
+        return None
+    pidfd: int = ctypes.CDLL(None).syscall(SYS_PIDFD_OPEN, pid, 0)
+    return pidfd if pidfd >= 0 else None
+
+
+def _reaped_status(pidfd: int | None) -> int | None:
+    if pidfd is not None:
+        with contextlib.suppress(OSError):
+            mask, status = _INFO.unpack(fcntl.ioctl(pidfd, _PIDFD_GET_INFO, _INFO.pack(_PIDFD_INFO_EXIT, 0)))
+            return int(status) if mask & _PIDFD_INFO_EXIT else None
+    return None

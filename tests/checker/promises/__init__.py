@@ -1,0 +1,1 @@
+"""The promises of servers that elect a leader."""

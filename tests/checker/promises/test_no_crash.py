@@ -1,0 +1,342 @@
+"""`no-crash`: each explanation of an exit has a case that it explains, and one that it must not.
+
+The bound for booting is 15 s.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.facts.loading import load
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.report.story import story_of
+from tests.checker.story import Story, cut, good
+
+ERROR = {"how": "exit", "code": 2}
+SIGKILL = {"how": "signal", "code": 9}
+ABORT = {"how": "signal", "code": 6}
+CLEAN = {"how": "exit", "code": 0}
+
+
+def led(**run: Any) -> Story:
+    story = Story(3, **run)
+    story.elect("n3", epoch=1, at=0.5)
+    story.phase("storm", at=1.5)
+    return story
+
+
+def exits(story: Story, value: dict[str, Any], at: float, **fields: Any) -> None:
+    story.add("n1", "info", "stopped", value, at=at, **fields)
+
+
+def judged(story: Story, folder: Path, **end: Any) -> Verdict:
+    story.phase("end", at=90)
+    story.end(at=100, **end)
+    return story.check(folder)
+
+
+def stats(verdict: Verdict) -> dict[str, Any]:
+    return next(result.stats for result in verdict.results if result.name == "no-crash")
+
+
+def answer(verdict: Verdict) -> str:
+    """ "valid", or the code of the promise's first violation or reason."""
+    [result] = [result for result in verdict.results if result.name == "no-crash"]
+    if result.valid is True:
+        return "valid"
+    return result.violations[0].code if result.violations else result.unknown[0].code
+
+
+@pytest.mark.parametrize("at", [10, 95])
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (ERROR, "crash"),
+        ({"how": "signal", "code": 11}, "crash"),
+        ({"how": "exit", "code": 134}, "crash"),
+        (SIGKILL, "killed"),
+        ({"how": "exit", "code": 137}, "killed"),
+        ({"how": None, "code": None, "pid": 7}, "crashed"),  # an attached server
+        (ERROR | {"asked": "stop"}, "valid"),
+        (SIGKILL | {"asked": "stop"}, "valid"),
+        ({"how": "power"}, "valid"),
+    ],
+)
+def test_how_a_server_ended_decides_in_any_phase(
+    value: dict[str, Any], expected: str, at: float, tmp_path: Path
+) -> None:
+    story = led()
+    exits(story, value, at)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(
+    ("at", "again", "complete", "expected"),
+    [
+        (10, None, True, "crash"),
+        (10, None, False, "valid"),  # the run may have stopped it as it gave up
+        (10, {"pid": 7, "asked": "stop"}, True, "valid"),  # its host reports the same exit
+        (10, {"pid": 7}, True, "crash"),
+        (95, None, True, "valid"),
+    ],
+)
+def test_a_clean_exit_is_a_crash_unless_it_may_be_ours(
+    at: float, again: dict[str, Any] | None, complete: bool, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    exits(story, CLEAN, at)
+    if again:
+        exits(story, CLEAN | again, at + 0.1)
+    verdict = judged(story, tmp_path, complete=complete)
+    assert (answer(verdict), verdict.broken.count("no-crash")) == (expected, expected == "crash")
+
+
+def test_a_clean_exit_at_the_end_is_a_crash_if_we_stopped_only_the_others(tmp_path: Path) -> None:
+    story = led()
+    exits(story, CLEAN | {"pid": 7}, 91)
+    story.add("n2", "info", "stopped", CLEAN | {"pid": 8, "asked": "stop"}, at=95)
+    assert answer(judged(story, tmp_path)) == "crash"
+
+
+@pytest.mark.parametrize(
+    ("effects", "expected"),
+    [
+        ([{"down": ["n1"]}], "valid"),
+        ([{"disk": ["n1"]}], "valid"),
+        ([{"down": ["n2"]}], "crash"),
+        ([{"disk": ["n2"]}], "crash"),
+        ([{"cpu": ["n1"]}], "crash"),
+        ([{"paused": ["n1"]}], "crash"),
+        ([{"clock": ["n1"]}], "crash"),
+        (cut("n1", "n2 n3"), "crash"),
+        ([{"gremlins": ["n1"]}], "in-doubt"),
+    ],
+)
+def test_only_a_fault_on_its_own_process_or_disk_explains_an_exit(effects: Any, expected: str, tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "some", effects, begin=5, end=15)
+    exits(story, ERROR, 10)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize("kind", ["down", "disk"])
+@pytest.mark.parametrize(
+    ("value", "rejoins", "expected"), [(ERROR, False, "valid"), (ERROR, True, "crash"), (SIGKILL, False, "killed")]
+)
+def test_a_fault_explains_exits_until_the_server_has_rejoined(
+    kind: str, value: dict[str, Any], rejoins: bool, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    story.fault("f1", "some", [{kind: ["n1"]}], begin=5, end=7)
+    exits(story, SIGKILL, 5.01)
+    story.started("n1", at=7.01)
+    story.state("n1", at=7.1)
+    if rejoins:
+        story.follow("n1", "n3", 1, at=7.5)
+    exits(story, value, 8 if rejoins else 60)
+    story.started("n1", at=61)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def restarted(kind: str = "kill", effect: str = "down", **run: Any) -> Story:
+    story = led(**run)
+    story.fault("f1", kind, [{"down": ["n1"]}, {effect: ["n1"]}], begin=5, end=7)
+    exits(story, SIGKILL, 5.01)
+    story.started("n1", at=7.01)
+    return story
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (ERROR | {"last_lines": ['Exception in thread "main" java.net.BindException']}, "valid"),
+        (ERROR | {"last_lines": ["panic: tocommit(9) is out of range"]}, "crash"),
+        (ABORT, "crash"),
+    ],
+)
+def test_while_a_server_rejoins_only_an_abort_is_a_crash(value: dict[str, Any], expected: str, tmp_path: Path) -> None:
+    story = restarted()
+    exits(story, value, 7.015, time_error=10**8)  # the fault has yet to get its last answer
+    story.started("n1", at=9)
+    story.follow("n1", "n3", 1, at=9.5)
+    verdict = judged(story, tmp_path)
+    assert (answer(verdict), stats(verdict).get("rejoining", 0)) == (expected, expected == "valid")
+
+
+@pytest.mark.parametrize(("value", "code"), [(ERROR, "cannot-start"), (ABORT, "crash")])
+@pytest.mark.parametrize(
+    ("fault", "is_explained"),
+    [
+        ({}, False),
+        ({"kind": "power-cut", "survives_power_cut": True}, False),
+        ({"kind": "power-cut"}, True),
+        ({"kind": "host-kill"}, False),
+        ({"effect": "data"}, True),
+    ],
+)
+def test_only_damaged_data_explains_a_server_that_never_starts_again(
+    fault: dict[str, Any], is_explained: bool, value: dict[str, Any], code: str, tmp_path: Path
+) -> None:
+    story = restarted(**fault)
+    for at in range(8, 99, 10):
+        exits(story, value, at)
+        story.started("n1", at=at + 1)
+    assert answer(judged(story, tmp_path)) == ("valid" if is_explained else code)
+
+
+@pytest.mark.parametrize(
+    ("tries", "healed_at", "runs_on", "expected"),
+    [(3, 9, False, "cannot-start"), (1, 6, False, "crashed"), (3, 50, False, "crashed"), (3, 9, True, "valid")],
+)
+def test_a_server_cannot_start_only_if_its_last_retry_failed_without_any_fault(
+    tries: int, healed_at: int, runs_on: bool, expected: str, tmp_path: Path
+) -> None:
+    story = restarted()
+    story.fault("f2", "partition", cut("n1", "n2 n3"), begin=4, end=healed_at)
+    for pid in range(tries):
+        exits(story, ERROR | {"pid": pid}, 8 + 2 * pid)
+    if runs_on:
+        exits(story, CLEAN | {"pid": 9, "asked": "stop"}, 95)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(
+    ("delays_s", "at", "expected"),
+    [([0.6], 10, "crash"), ([0.6, 0.6], 10, "valid"), ([3], 10, "valid"), ([3], 5.5, "crash")],
+)
+def test_a_slow_disk_explains_an_exit_once_it_can_trip_the_failure_detector(
+    delays_s: list[float], at: float, expected: str, tmp_path: Path
+) -> None:
+    story = led(bounds={"detection_s": 1})
+    for number, delay_s in enumerate(delays_s):
+        story.fault(f"f{number}", "disk-slow", [{"disk": ["n1"]}], begin=5, end=15, size={"delay_s": delay_s})
+    exits(story, ABORT, at)
+    assert answer(judged(story, tmp_path)) == expected
+    assert (11 * 10**9 in load(story.ops).when("crashed").sure) == (expected == "crash")
+
+
+@pytest.mark.parametrize(
+    ("value", "effect", "expected"),
+    [
+        (ABORT, "paused", "crash"),
+        ({"pid": 8, "last_lines": ["panic: nil map"]}, "paused", "crash"),
+        (ABORT, "disk", "valid"),
+        (ERROR, "paused", "valid"),
+        (SIGKILL, "paused", "valid"),
+    ],
+)
+def test_the_death_of_a_child_is_named_and_only_its_abort_is_a_crash(
+    value: dict[str, Any], effect: str, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    story.fault("f1", "some", [{effect: ["n1"]}], begin=5, end=15)
+    story.add("n1", "info", "child-exited", value | {"program": "walsender"}, at=10)
+    verdict = judged(story, tmp_path)
+    assert (answer(verdict), "walsender" in verdict.summary) == (expected, True)
+
+
+@pytest.mark.parametrize(("at", "expected"), [(20, "valid"), (30, "crash")])
+@pytest.mark.parametrize("kind", ["down", "disk"])
+def test_a_server_that_reports_no_rejoining_is_excused_for_one_boot(
+    kind: str, at: float, expected: str, tmp_path: Path
+) -> None:
+    """It kept its role through a fault of its disk, or its system reports no followers."""
+    story = led(unjudged=["convergence"])
+    story.fault("f1", "some", [{kind: ["n1"]}], begin=5, end=7)
+    if kind == "down":
+        story.started("n1", at=7.01)
+        story.state("n1", at=7.1)
+    exits(story, ERROR, at)
+    story.started("n1", at=at + 1)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("error_s", "expected"), [(0.001, "crash"), (0.2, "valid")])
+def test_a_later_kill_hides_no_crash_unless_it_may_have_come_first(
+    error_s: float, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    exits(story, ERROR, 9.9, time_error=round(error_s * 1e9))
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=10, end=11)
+    story.started("n1", at=11.01)
+    story.follow("n1", "n3", 1, at=11.5)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def test_an_exit_after_a_restart_that_was_not_reported_is_a_new_one(tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=5, end=7)
+    exits(story, SIGKILL, 5.01)
+    story.follow("n1", "n3", 1, at=7.5)
+    exits(story, ERROR, 10)
+    assert answer(judged(story, tmp_path)) == "crash"
+
+
+def test_a_kill_that_failed_explains_no_later_exit(tmp_path: Path) -> None:
+    story = led()
+    for outcome, at in (("invoke", 5), ("fail", 5.1)):
+        story.add("nemesis", outcome, "kill", {"fault": "f1", "step": "start", "effects": [{"down": ["n1"]}]}, at=at)
+    exits(story, ERROR, 6)
+    assert answer(judged(story, tmp_path)) == "crash"
+
+
+@pytest.mark.parametrize(
+    ("kind", "at", "expected"),
+    [("partition", 6, "valid"), ("partition", 20, "valid"), ("partition", 30, "crash"), ("pause", 6, "crash")],
+)
+def test_an_exit_by_design_needs_the_fault_that_permits_it(kind: str, at: float, expected: str, tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=5, end=7)
+    exits(story, ERROR | {"permitted_by": [kind]}, at)
+    verdict = judged(story, tmp_path)
+    assert (answer(verdict), stats(verdict).get("by_design", 0)) == (expected, expected == "valid")
+
+
+@pytest.mark.parametrize(("design", "expected"), [({"permitted_by": ["partition"]}, "valid"), ({}, "crash")])
+def test_a_leader_may_exit_by_design_while_the_run_stops_its_followers(
+    design: dict[str, Any], expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    exits(story, ERROR | design, 95)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def test_a_crash_counts_once_in_a_run_with_groups(tmp_path: Path) -> None:
+    story = Story(3, groups={"a": ["n1", "n2", "n3"], "b": ["n1", "n2", "n3"]})
+    story.entries = [entry for entry in story.entries if entry[2].f != "state"]
+    exits(story, ERROR, 1)
+    story.end(at=2)
+    assert [violation.code for violation in story.check(tmp_path).violations] == ["crash"]
+
+
+def test_servers_that_never_came_up_and_imported_logs_accuse_nobody(tmp_path: Path) -> None:
+    unstarted, imported = Story(3), led(faults_known=False)
+    unstarted.drop("phase", 0)
+    for story in (unstarted, imported):
+        exits(story, ERROR, 2)
+        story.end(at=3, complete=False)
+        assert check(story.write(tmp_path / "history.jsonl")).valid == "unknown"
+
+
+def test_a_sigkill_from_outside_stands_first_and_is_named_beside_a_violation(tmp_path: Path) -> None:
+    story = good()
+    story.drop("read-all", 8.1)
+    exits(story, SIGKILL, 8.5)
+    assert story.check(tmp_path).summary.startswith("Unknown: no-crash: at 8.5 s, n1 died of SIGKILL")
+    story.lead("n3", epoch=2, at=7.8)
+    assert "Also, at 8.5 s, n1 died of SIGKILL" in story.check(tmp_path).summary
+
+
+def test_the_summary_and_the_story_of_a_crash_quote_the_server(tmp_path: Path) -> None:
+    story = good()
+    exits(story, ERROR | {"last_lines": ["panic: nil map", "main.go:7"]}, 7.9)
+    verdict = story.check(tmp_path)
+    assert verdict.headline == "Invalid: n1 crashed."
+    assert "At 7.9 s: n1 exited with status 2" in verdict.summary
+    assert "'panic: nil map'" in verdict.summary
+    text = str(story_of(story.ops, verdict))
+    assert 'n1 exited with status 2 while it followed: "panic: nil map"' in text
+    assert "main.go:7" in text

@@ -1,0 +1,238 @@
+"""The promises of an election through a lease."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import pairwise, permutations
+from math import inf
+from typing import NamedTuple
+
+from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, NOT_BROKEN, OPEN, Answer, doubted
+from tests.checker.referee.case import SECOND, Case, Op, Span, earliest, latest, ns
+from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods, with_effect
+from tests.checker.referee.moments import Moment, certain, drops, has, leaders, moments, works
+from tests.checker.referee.waits import Tick, mildly_late, within
+
+
+def _term(case: Case, name: str) -> int:
+    return ns(case.run["lease"].get(name, 0))
+
+
+def _dated(op: Op) -> int:
+    """The earliest time of the work behind a line."""
+    return int(earliest(op) - op["value"].get("window_ns", 0))
+
+
+class Leadership(NamedTuple):
+    host: str
+    acts: list[Op]
+    token: int | None
+    announced: bool
+    asked: Op | None
+
+    @property
+    def begun(self) -> int:
+        return min(map(latest, self.acts))
+
+    @property
+    def lasted(self) -> int:
+        return max(map(_dated, self.acts))
+
+
+def _silence(case: Case, one: Op, two: Op) -> int:
+    gap = two["time"] - one["time"]
+    return gap if gap > min(SECOND, _term(case, "duration_s") // 4) and not two["value"].get("folded") else 0
+
+
+def _own_leaderships(case: Case, host: str) -> list[Leadership]:
+    terms, found = case.run["lease"], list[Leadership]()
+    ended, led, token, asked = True, False, None, None
+    for op in case.those("act", "lead", "want", *(() if terms.get("probed") else ("started", "stopped")), by=host):
+        if op["f"] != "act":
+            ended, led, token = True, op["f"] == "lead", op["value"].get("token")
+            asked = op if op["f"] in ("want", "started") else asked
+            continue
+        if not ended:
+            silence = _silence(case, found[-1].acts[-1], op)
+            announced = led or (token is not None and not terms.get("volatile"))
+            ended = silence > (0 if terms.get("probed") else inf if announced else _term(case, "duration_s"))
+            ended |= token is not None and op["value"].get("token", token) != token
+        token = op["value"].get("token", token)
+        if ended:
+            found.append(Leadership(host, [], token, led, asked))
+            ended, asked = False, None
+        found[-1] = found[-1]._replace(acts=[*found[-1].acts, op], token=token, announced=led or token is not None)
+    return found
+
+
+@lru_cache(maxsize=1)
+def leaderships(case: Case) -> list[Leadership]:
+    whole = [one for host in case.hosts("candidate") for one in _own_leaderships(case, host)]
+    found = []
+    for one in whole:
+        ends = [it.acts[-1]["time"] for it in whole if it.host != one.host and it.acts[0]["time"] > one.acts[0]["time"]]
+        found.append(one._replace(acts=one.acts[:1]))
+        for a, b in pairwise(one.acts):
+            if not one.announced and _silence(case, a, b) and any(a["time"] <= end <= b["time"] for end in ends):
+                found.append(one._replace(acts=[]))
+            found[-1].acts.append(b)
+    return found
+
+
+def _joined(some: Iterable[Moment]) -> list[Span]:
+    spans: list[Span] = []
+    for moment in some:
+        spans.append((spans.pop()[0] if spans and spans[-1][1] == moment.since else moment.since, moment.until))
+    return spans
+
+
+def _uncovered(span: Span, covers: list[Span]) -> float:
+    times = sorted({*span, *(time for cover in covers for time in cover if span[0] < time < span[1])})
+    return sum(b - a for a, b in pairwise(times) if not any(since <= a < until for since, until in covers))
+
+
+def _data_losses(case: Case) -> list[Span]:
+    spans = [(fault.since, fault.until) for fault in with_effect(case, "data")]
+    if case.run["lease"].get("volatile"):
+        spans += [(m.since, m.until) for m in moments(case) if any(has(m.may, h, "down") for h in case.voters)]
+    return spans
+
+
+def _causes(case: Case, hosts: set[str]) -> Iterator[Span]:
+    """All that may excuse these candidates, each with the most that it can cover."""
+    tail = max(_term(case, "duration_s"), _term(case, "grace_s"))
+    probed = case.run["lease"].get("probed")
+    spans = [*_data_losses(case), *(period.may for period in periods(case) if period.host in hosts)]
+    yield from ((since, until + tail) for since, until in spans)
+    yield from case.phases("end") if probed else ()
+    for fault in faults(case):
+        kinds = {fact[0] for fact in fault.effects if fact[1] in hosts or fact[0] == "clock"}
+        if kinds & {"paused", "disk", "cpu", "clock", "unknown"}:
+            yield fault.since, fault.until + tail
+        if probed and "down" in kinds:
+            yield fault.since, fault.until + case.boot + tail
+        if not case.voters and kinds & set(OF_LINKS):
+            yield fault.since, 2 * fault.until - fault.since + _term(case, "takeover_s")
+
+
+def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
+    """What it counts as that the holder acted in this time.  Of the excuses, only a long pause is weighed exactly."""
+    lease, tolerance = _term(case, "duration_s"), _term(case, "tolerance_s")
+    if span[1] - span[0] <= tolerance:
+        return HELD
+    causes = [
+        (since, until) for since, until in _causes(case, {holder, *rivals}) if since <= span[1] and span[0] <= until
+    ]
+    if not causes or (_uncovered(span, causes) > tolerance + lease / 2 and not case.run["lease"].get("assumed")):
+        return BROKEN
+    for since, until in _joined(moment for moment in moments(case) if has(moment.sure, holder, "paused")):
+        if until - since >= lease / 2 and _uncovered(span, [(since, until + _term(case, "grace_s"))]) <= tolerance:
+            return HELD
+    return OPEN
+
+
+def mutual_exclusion(case: Case) -> Iterator[Answer]:
+    calm = min((fault.since for fault in faults(case)), default=inf)
+    pairs = [(a, b) for a, b in permutations(leaderships(case), 2) if a.host != b.host and a.begun <= b.begun]
+    turns = any(not (a.announced or b.announced) and b.begun < min(a.lasted, calm) for a, b in pairs)
+    for old, new in pairs:
+        span = new.begun, max(new.begun + 1, min(old.lasted, new.lasted))
+        if new.begun < old.lasted and old.begun < new.lasted and span[1] - span[0] > _term(case, "tolerance_s"):
+            answer = BROKEN if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
+            yield answer | IN_DOUBT if turns or case.by_silence_of(old.host, new.host) != BROKEN else answer
+        if _too_long(case, (new.begun, earliest(old.acts[-1])), old.host, new.host) != HELD:
+            yield NOT_BROKEN
+    split = len(leaderships(case)) > sum(len(_own_leaderships(case, host)) for host in case.hosts("candidate"))
+    if turns or split or not any(one.begun < one.lasted for one in leaderships(case)):
+        yield NOT_BROKEN
+
+
+def _is_repeat(case: Case, new: Leadership) -> bool:
+    """Whether the host has had this token before, since its last `lead` or start."""
+    claimed = max(
+        (op["index"] for op in case.those("lead", "started", by=new.host) if op["index"] < new.acts[0]["index"]),
+        default=0,
+    )
+    same = (one for one in leaderships(case) if (one.host, one.token) == (new.host, new.token))
+    return any(claimed < one.acts[0]["index"] < new.acts[0]["index"] for one in same)
+
+
+def fencing_tokens(case: Case) -> Iterator[Answer]:
+    lost = inf if case.run["lease"].get("strict") else min((since for since, _ in _data_losses(case)), default=inf)
+    for old, new in permutations(leaderships(case), 2):
+        if old.token is None or new.token is None or old.begun > new.begun:
+            continue
+        if old.token == new.token and old.host != new.host:
+            yield IN_DOUBT if lost <= new.begun else BROKEN
+        elif new.token < old.token and new.asked and old.begun < _dated(new.asked) and not _is_repeat(case, new):
+            yield IN_DOUBT if lost <= new.begun else case.by_silence_of(new.host)
+        elif new.token < old.token:
+            yield NOT_BROKEN
+
+
+def lease_expiry(case: Case) -> Iterator[Answer]:
+    for host in case.hosts("candidate") if case.voters else ():
+        for cut, healed in _joined(m for m in moments(case) if all(drops(m.sure, host, h) for h in case.voters)):
+            expiry = cut + _term(case, "duration_s")
+            acts = case.those("act", by=host)
+            times = [_dated(op) for op in acts if latest(op) <= healed]
+            times += [
+                min(healed, _dated(b)) - 2 * (b["value"].get("gap_ns", 0) + b.get("time_error", 0))
+                for a, b in pairwise(acts)
+                if b["value"].get("folded") and latest(a) <= healed < latest(b)
+            ]
+            answer = _too_long(case, (expiry, max(times, default=-inf)), host)
+            yield doubted(answer) if case.run["lease"].get("assumed") or host in case.silent else answer
+
+
+def _acting(case: Case) -> Iterator[Span]:
+    for host in case.hosts("candidate"):
+        acts = case.those("act", by=host)
+        yield from ((_dated(op) if case.run["lease"].get("probed") else earliest(op), latest(op)) for op in acts)
+        yield from ((earliest(a), latest(b)) for a, b in pairwise(acts) if b["value"].get("folded"))
+
+
+def _is_served(case: Case, moment: Moment, host: str) -> bool:
+    if not case.voters:
+        return all(works(moment.may, host, rival) for rival in case.roles)
+    due = certain(case, moment)
+    if not due or due.is_gray or not leaders(case, moment.sure, moment.may, moment.members):
+        return False
+    uses = due.hosts.intersection(case.run["ensemble"][host].get("uses", case.voters))
+    return bool(uses) and all(works(moment.may, host, store) for store in case.voters)
+
+
+def _not_ready(case: Case, host: str) -> list[Span]:
+    unable = (m for m in moments(case) if has(m.may, host, "down", "paused", *GRAY) or not _is_served(case, m, host))
+    return [(since, 2 * until - since + case.boot) for since, until in _joined(unable)]
+
+
+def takeover(case: Case) -> Iterator[Answer]:
+    """An outage is left open if it is longer than the bound, but not with the longest back-off and boot."""
+    terms, bound, acting = case.run["lease"], _term(case, "takeover_s"), list(_acting(case))
+    if not acting:
+        yield NOT_BROKEN
+        return
+    end = min(case.horizon, case.shutdown)
+    steps = [op["time"] for fault in faults(case) for op in fault.ops]
+    blur = 4 * max(op.get("time_error", 0) for op in case.those("act"))
+    not_ready = [_not_ready(case, host) for host in case.hosts("candidate")]
+    gray = with_effect(case, "degraded", "names", *GRAY) or any("moved" in fault.value for fault in faults(case))
+    guessed = terms.get("assumed") and not terms.get("takeover_stated")
+    for since in {until for _, until in acting if until < end}:
+        until = min([end, *(begin for begin, finish in acting if finish > since)])
+        if until - since + blur > bound:
+            outage = [moment for moment in moments(case) if since <= moment.since and moment.until <= until]
+            ticks = (
+                Tick(
+                    m,
+                    not all(within(m, of) for of in not_ready) and [sum(t <= m.since for t in steps)],
+                    frozenset(case.roles),
+                )
+                for m in outage
+            )
+            late = not gray and any(mildly_late(case, ticks, bound))
+            yield (IN_DOUBT if late else NOT_BROKEN) if guessed else BROKEN if late else OPEN
+    if max(until for _, until in acting) - blur < max([end - _term(case, "duration_s"), *steps]):
+        yield NOT_BROKEN

@@ -1,0 +1,199 @@
+"""Cuts time wherever anything may change, and says what holds in each piece."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import combinations, pairwise
+from math import inf
+from typing import NamedTuple
+
+from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest
+from tests.checker.referee.faults import GRAY, OF_LINKS, Fact, Facts, allowances, effects_at, faults, periods
+from tests.checker.referee.members import Hosts, Members, changes
+
+
+class Moment(NamedTuple):
+    since: float
+    until: float
+    sure: Facts
+    may: Facts
+    small: list[Op]
+    members: Members
+
+
+@lru_cache(maxsize=4)
+def moments(case: Case) -> list[Moment]:
+    times: set[float] = {time for op in case.ops for time in (earliest(op), op["time"], latest(op))}
+    times |= {op["time"] for op in case.clients} | {case.horizon, case.last + 1}
+    times |= {op["time"] + case.timeout for op in case.clients if op["type"] == "invoke" and op["f"] in ATTEMPTS}
+    times |= {period.known[1] for period in periods(case)} | {span[1] for _, span in allowances(case)}
+    reports = [row for host in case.roles for row in _reported(case, host)]
+    found = []
+    for since, until in pairwise(sorted(time for time in times if time <= case.last + 1)):
+        sure, may, small = effects_at(case, since)
+        may |= {fact for fact, _, (begin, end) in reports if begin <= since < end}
+        sure |= {fact for fact, (begin, end), _ in reports if begin <= since < end}
+        found.append(Moment(since, until, frozenset(sure), frozenset(may), small, changes(case).at(since)))
+    return found
+
+
+def _reported(case: Case, host: str) -> Iterator[tuple[Fact, Span, Span]]:
+    """Each fact that the host reports, with a time in which it surely holds, and the one in which it may."""
+    said = [*_reports(case, host), (inf, inf, set[Fact]())]
+    for n, (early, late, facts) in enumerate(said):
+        for fact in facts - said[n - 1][2]:
+            end = next(report for report in said[n:] if fact not in report[2])
+            yield fact, (late, end[0]), (early, end[1])
+
+
+def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
+    """The earliest and the latest time of each report, and what holds after it."""
+    at_first: set[Fact] = {("absent", host), ("unheard", host), ("boots" if case.ran_before(host) else "stopped", host)}
+    said = [(-inf, -inf, at_first)]
+    stand_ins = dict(_stand_ins(case, host))
+    restarts = [op["time"] for op in case.ops if stand_ins.get(op["index"]) == "started"]
+    for op in case.ops:
+        f, before = op["f"] if op["process"] == host else stand_ins.get(op["index"]), said[-1][2]
+        stopped, crashed = ("stopped", host) in before, before & {("crashed", host)}
+        if stopped and f == "state" and any(op["time"] <= end <= latest(op) for end in restarts):
+            stopped = False
+        if f not in LIFE or (stopped and f != "started") or (f == "started" and op["process"] != host and not stopped):
+            continue
+        facts: set[Fact] = {("absent", host), ("stopped" if f == "stopped" else "boots", host), *crashed}
+        if f == "state":
+            facts = set(_state(host, op["value"]))
+        elif f == "stopped" and not _is_explained(case, host, op):
+            facts.add(("crashed", host))
+        said.append((earliest(op), latest(op), facts))
+    return said
+
+
+def _stand_ins(case: Case, host: str) -> Iterator[tuple[int, str]]:
+    """The indexes of the nemesis's ops that stand in for a report of the host."""
+    for fault in faults(case):
+        kills = [op for op in fault.ops if op["type"] == "ok" and ("down", host) in fault.at(op["time"])[1]]
+        if not any(fault.since <= latest(op) and earliest(op) <= fault.until for op in case.those("stopped", by=host)):
+            yield from ((op["index"], "stopped") for op in kills[:1])
+        for op in fault.ops:
+            if ("down", host) in fault.at(op["time"] - 1)[1] - effects_at(case, op["time"])[1]:
+                yield op["index"], "started"
+
+
+def _is_explained(case: Case, host: str, stop: Op) -> bool:
+    return any(
+        has(fault.at(time)[1], host, "down", "disk", "data", "name")
+        for fault in faults(case)
+        for time in (earliest(stop), fault.since, latest(stop))
+        if fault.verified and earliest(stop) <= time <= latest(stop)
+    )
+
+
+def _state(host: str, state: Op) -> Iterator[Fact]:
+    serves = state.get("phase", "broadcast") == "broadcast"
+    if state["role"] == "LEADING" and serves and state.get("established") is not False:
+        yield "leads", host, None if state.get("epoch_inferred") else state.get("epoch")
+    if state["role"] == "FOLLOWING" and serves:
+        yield "follows", host, state.get("leader"), state.get("epoch")
+    if state["role"] != "LOOKING" and serves:
+        yield "joined", host
+    yield from ((flag, host) for flag in ("established", "assumed") if state.get(flag))
+
+
+def has(facts: Facts, host: str, *kinds: str) -> bool:
+    return any((kind, host) in facts for kind in kinds)
+
+
+def is_offline(facts: Facts, host: str) -> bool:
+    return has(facts, host, "down", "paused", "absent")
+
+
+def is_healthy(facts: Facts, host: str) -> bool:
+    return not is_offline(facts, host) and not has(facts, host, *GRAY)
+
+
+def drops(facts: Facts, one: str, other: str) -> int:
+    """In how many directions the link is cut."""
+    return (("drops", one, other) in facts) + (("drops", other, one) in facts)
+
+
+def works(facts: Facts, one: str, other: str) -> bool:
+    return not any((kind, one, other) in facts or (kind, other, one) in facts for kind in OF_LINKS)
+
+
+class Majority(NamedTuple):
+    """The healthy majorities of a moment.  They have changed if any field has."""
+
+    hosts: Hosts
+    undecided: Hosts
+    lingering: Hosts
+    beside: tuple[object, ...] = ()
+    """Unless it is apart: who is healthy, who is offline, and which links are bad."""
+
+    @property
+    def is_gray(self) -> bool:
+        return bool(self.beside or self.lingering)
+
+
+@lru_cache(maxsize=1000)
+def majority(case: Case, facts: Facts, members: Members) -> Majority | None:
+    online = frozenset(host for host in members.voters if not is_offline(facts, host))
+    healthy = frozenset(host for host in online if is_healthy(facts, host))
+    quorums = [
+        frozenset(some)
+        for size in range(len(healthy))
+        for some in combinations(healthy, size + 1)
+        if all(works(facts, *pair) for pair in combinations(some, 2))
+        if all(case.is_quorum(set(some) - members.joining, voters) for voters in members.configurations)
+    ]
+    if not quorums:
+        return None
+    hosts = frozenset().union(*quorums)
+    near = {h for h in case.roles if not is_offline(facts, h) and any(drops(facts, h, other) < 2 for other in hosts)}
+    found = Majority(hosts, hosts - members.sure_voters, members.removed & near)
+    if hosts in quorums and online & near == hosts:
+        return found
+    bad = frozenset(pair for pair in combinations(sorted(online), 2) if not works(facts, *pair))
+    return found._replace(beside=(healthy, online, bad))
+
+
+def certain(case: Case, moment: Moment) -> Majority | None:
+    found = majority(case, moment.sure, moment.members)
+    return found if found == majority(case, moment.may, moment.members) else None
+
+
+@lru_cache(maxsize=1000)
+def expected(case: Case, facts: Facts, may: Facts, members: Members) -> Majority | None:
+    """A fault of a history without sizes may have been small."""
+    ignored = {
+        ("absent", fact[1]) for fact in may if fact[0] == "crashed" and fact[1] in members.sure_voters - members.joining
+    }
+    ignored |= {fact for fact in facts if fact[0] in ("degraded", "clock", "disk") and "known_limits" not in case.run}
+    found = majority(case, facts - ignored, members)
+    if not found and not any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts) and members.changing:
+        return Majority(members.decided, frozenset(), frozenset())
+    return found and Majority(
+        found.hosts & members.decided, frozenset(), found.lingering - members.decided, found.beside
+    )
+
+
+@lru_cache(maxsize=1000)
+def leaders(case: Case, roles: Facts, effects: Facts, members: Members) -> Hosts:
+    """The leaders on which the majority has converged."""
+    due, found = majority(case, effects, members), set()
+    for _, leader, epoch in (fact for fact in roles if fact[0] == "leads"):
+        behind = {leader} | {
+            fact[1]
+            for fact in roles
+            if fact[0] == "follows" and fact[2] in (None, case.sids[leader]) and len({fact[3], epoch} - {None}) < 2
+        }
+        behind = {
+            host
+            for host in behind
+            if not has(effects, host, "down", "paused", "stopped") and not drops(effects, host, leader)
+        }
+        has_quorum = leader in behind and any(case.is_quorum(behind, voters) for voters in members.configurations)
+        needed = {host for host in members.sure_voters if due and host in due.hosts and ("stalled", host) not in roles}
+        if has_quorum and (not due or due.beside or (leader in due.hosts and needed <= behind)):
+            found.add(leader)
+    return frozenset(found)

@@ -1,0 +1,79 @@
+"""The two clocks of a promise about time.  They advance one moment at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import NamedTuple
+
+from tests.checker.referee.case import SECOND, Case, Span, ns
+from tests.checker.referee.faults import allowances, periods, steps
+from tests.checker.referee.members import Hosts, changes
+from tests.checker.referee.moments import Moment
+
+
+class Tick(NamedTuple):
+    moment: Moment
+    duty: object
+    """What is due and not met, or something false.  A wait lasts while it stays the same."""
+    hosts: Hosts
+    runs: bool = True
+
+
+Wait = list[Tick]
+
+
+def waits(case: Case, ticks: Iterable[Tick]) -> Iterator[Wait]:
+    judged = (tick for tick in ticks if case.first <= tick.moment.since < case.horizon)
+    return (list(wait) for duty, wait in groupby(judged, lambda tick: tick.duty) if duty)
+
+
+def within(moment: Moment, spans: Iterable[Span]) -> bool:
+    return any(since <= moment.since < until for since, until in spans)
+
+
+def length(ticks: Iterable[Tick]) -> float:
+    return sum(tick.moment.until - tick.moment.since for tick in ticks if tick.runs)
+
+
+def grown(case: Case, wait: Wait, bound: float) -> float:
+    def added(moment: Moment) -> float:
+        most = {name: max((size[name] for size in moment.small), default=0) for name in ("loss", "delay_s", "drift")}
+        return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * bound
+
+    allowed = [span for hosts, span in allowances(case) if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
+    return bound + max(added(tick.moment) for tick in wait) + length(t for t in wait if within(t.moment, allowed))
+
+
+def is_unobserved(case: Case) -> bool:
+    """Whether all waits are in doubt."""
+    contenders = set(case.hosts("candidate")).union(*(members.voters for _, members in changes(case).timeline))
+    return not contenders.isdisjoint([*case.silent, *case.end.get("hindered", ())])
+
+
+def mildly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
+    """The waits that exceed the bound even in the mild reading."""
+    for wait in () if is_unobserved(case) else waits(case, ticks):
+        starved = [period for period in periods(case) if period.host in wait[0].hosts]
+        stalls = [period.may for period in starved if period.delay >= case.detection]
+        stops = [period.may for period in starved] + steps(case, "fail")
+        unheard = {("unheard", host) for host in case.voters}
+        cut = (t._replace(duty=not (within(t.moment, stalls) or unheard & t.moment.may)) for t in wait)
+        for part in waits(case, cut) if length(wait) > bound else ():
+            if length(tick for tick in part if not within(tick.moment, stops)) > grown(case, part, bound):
+                yield part
+
+
+def harshly_late(case: Case, ticks: Iterable[Tick], bound: float) -> Iterator[Wait]:
+    """The waits that exceed the bound in the harsh reading."""
+    for wait in waits(case, ticks):
+        if length(wait) <= bound or length(wait) <= (most := grown(case, wait, bound)):
+            continue
+        starved = [period for period in periods(case) if period.host in wait[0].hosts]
+        stalls = [period.stalled for period in starved if period.delay >= case.detection]
+        stops = [period.known for period in starved] + steps(case, "ok", "fail", "info")
+        parts = waits(case, (tick._replace(duty=not within(tick.moment, stalls)) for tick in wait))
+        clocks = [length(tick for tick in part if not within(tick.moment, stops)) for part in parts]
+        excused = length(tick for tick in wait if within(tick.moment, stops))
+        if max([*clocks, excused, length(wait) / 3]) > most:
+            yield wait
