@@ -118,7 +118,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def _named(noun: str, names: Collection[str]) -> str:
-    return f"the {noun}{'s' * (len(names) > 1)} {join_with_and(list(names))}" if names else ""
+    return f"the {noun}{'s' if len(names) > 1 else ''} {join_with_and(list(names))}" if names else ""
 
 
 def stat_labels(promise: str) -> Mapping[str, str]:
@@ -273,7 +273,7 @@ def _summarize_valid(table: Table, results: Mapping[str, Result], held: Sequence
     run, kinds = table.run, [fault.f for fault in effective_faults(table)]
     unclaimed, count = _broken_unclaimed(results), failovers.count(run, results)
     tested = f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
-    outcome = f"{run.subject} broke no {'claimed ' * bool(unclaimed)}promise{tested}"
+    outcome = f"{run.subject} broke no {'claimed ' if unclaimed else ''}promise{tested}"
     outcome += f"; {_describe_unclaimed(unclaimed)}" if unclaimed else ""
     faults = f"{plural(len(kinds), 'verified fault')} of {plural(len(set(kinds)), 'kind')}"
     headline = f"Valid: {outcome}"
@@ -338,7 +338,7 @@ def _summaries(
 def _describe_own(results: Mapping[str, Result]) -> str:
     """A sentence on custom promises that held; or nothing."""
     held = [name for name, result in results.items() if name not in catalog.promises() and result.status == "valid"]
-    return f"Your promise{'s' * (len(held) > 1)} {join_with_and(held)} held." if held else ""
+    return f"Your promise{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
 
 
 def describe_fault_damage(damage: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:

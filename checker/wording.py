@@ -74,7 +74,7 @@ class Phrases(NamedTuple):
         epochs, word = self._epochs, self.words.epoch
         if len(epochs) > NAMED_MAX:
             return f" in each of {self.at_least}{plural(len(epochs), word)}"
-        return f" in {word}{'s' * (len(epochs) > 1)} {join_with_and(list(map(str, epochs)))}" if epochs else ""
+        return f" in {word}{'s' if len(epochs) > 1 else ''} {join_with_and(list(map(str, epochs)))}" if epochs else ""
 
     @property
     def in_one_epoch(self) -> str:
