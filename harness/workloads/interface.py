@@ -144,6 +144,25 @@ class RegisterClient(Protocol):
         """Interrupt the call in progress, which then raises `OutcomeUnknown`.  Any thread may call this."""
 
 
+class ListClient(RegisterClient, Protocol):
+    """A session of a system that claims `linearizable`."""
+
+    def append(self, key: int, value: int) -> Iterable[int]:
+        """Add a value to the end of a list, atomically.  You may read the list, and write it by compare-and-set.
+
+        Args:
+            key: Names the list, which is empty at first.  `read_all` does not list its values.
+            value: A positive integer that no client has appended before.  With 0, only read the list, as `read` would.
+
+        Returns:
+            The list in its order, with the new value.  After an append, it may be empty if the system does not show it.
+
+        Raises:
+            OperationFailed: The value was certainly not appended, as when the compare-and-set found another list.
+            OutcomeUnknown: The value may have been appended.
+        """
+
+
 class Clients(Protocol):
     """A factory for sessions."""
 
