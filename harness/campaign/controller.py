@@ -177,7 +177,6 @@ class Controller:
             length_s=self._length_s,
             untestable=msgspec.to_builtins(untestable),
             kinds=forecast.kinds(self.plan),
-            drawable=forecast.drawable(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:
@@ -486,7 +485,6 @@ class Controller:
         hosts = hosts_of(plan, job.worker, job.servers)
         run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
-        run = run.replace(nemesis=msgspec.structs.replace(run.nemesis, prefer=job.prefer or None))
         return self._at_own_settings(run, job, folder) if job.confirms else (run, self._run_lengths_s[job.target])
 
     def _at_own_settings(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:

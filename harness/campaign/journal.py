@@ -6,7 +6,7 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `drawable`
+`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `kinds`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
@@ -92,8 +92,6 @@ class Job(msgspec.Struct, omit_defaults=True):
     """For a follow-up: the folder of the failing run, relative to the campaign."""
     repeats: str = ""
     """The id of the run that this one repeats, because it was lost."""
-    prefer: tuple[str, ...] = ()
-    """The pairs at which a run on hosts aims (`harness.campaign.planning.preference`)."""
     attempt: int = 1
     """2 for a repeat, 3 for the repeat of that."""
     replaces: str = ""

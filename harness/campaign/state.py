@@ -158,7 +158,7 @@ class CampaignState:
 
     def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
         """Fill in what this job runs.  It is the `count`th run."""
-        totals, plan, worker = self.totals, self.plan, job.worker
+        plan, worker = self.plan, job.worker
         canary = self._canary(worker)
         canary = None if canary and canary.target in too_long else canary
         combination = canary or self._next_turn(worker, too_long)
@@ -166,7 +166,6 @@ class CampaignState:
         target = plan.target(combination.target)
         job.system, job.bug = target.system_name, target.ensemble.bug
         job.seed = plan.seed + count
-        job.prefer = () if canary else tuple(totals.pairs[job.target].rarest(job.fault_set, job.seed))
         if canary:
             job.canary, job.bug = True, plan.canary.bug
         return job

@@ -32,7 +32,6 @@ from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
-from onethrone.harness.campaign.planning.preference import Growth
 from onethrone.harness.systems.notation import FILE
 
 _WORDS = ("invalid", "unknown", "expected", "valid")
@@ -134,8 +133,6 @@ class SystemResult(NamedTuple):
     untestable: Untestable
     speedup: float
     """What its timeouts are divided by."""
-    growth: Growth | None = None
-    """Of its coverage on hosts; None if no pair was counted."""
     lacks_failover: bool = False
     """Whether it is valid, but none of the system's runs judged a failover, at any speed."""
     is_unearned: bool = False
@@ -160,9 +157,8 @@ class SystemResult(NamedTuple):
 
     @property
     def facts(self) -> list[str]:
-        """Sentences that hold whatever its verdict: its remarks, its longest times, and its coverage."""
-        growth = self.growth.sentence if self.growth else ""
-        return [text for text in (self.counts.remarks, self.counts.longest.sentence, growth) if text]
+        """Sentences that hold whatever its verdict: its remarks and its longest times."""
+        return [text for text in (self.counts.remarks, self.counts.longest.sentence) if text]
 
     @property
     def checked_lease(self) -> bool:
@@ -298,8 +294,7 @@ def results(
         if runs.with_errors and word != "invalid":
             outcome += f" Its servers reported errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable())
-        growth = totals.pairs[target].growth()
-        rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup, growth))
+        rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
     rows = [_earned(plan, row, rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 

@@ -8,7 +8,7 @@ A lost run counts as unknown until its repeat is counted in its place.  A seed g
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
@@ -22,7 +22,6 @@ from onethrone.harness.campaign.jobs.coverage import add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
-from onethrone.harness.campaign.planning.preference import PairCounts
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
 from onethrone.harness.systems import registry
 
@@ -53,8 +52,6 @@ class RunCounts(Tally):
     """Failures that showed something new for their group and target: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
-    pairs: list[str] | None = None
-    """Of a run on hosts: those that it met (`PairCounts.worth_recording`).  None if they were not counted."""
     codes: list[str] = msgspec.field(default_factory=list)
     """Of a run that confirms a fast one: the codes of its violations."""
 
@@ -253,7 +250,6 @@ class _EntryFields(msgspec.Struct):
     bytes: Measure = 0
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
-    drawable: dict[str, dict[str, list[str]]] = {}
     kinds: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
@@ -281,8 +277,6 @@ class Totals:
         """Target -> the system of its latest run on hosts, with its version."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
-        self.pairs: defaultdict[str, PairCounts] = defaultdict(PairCounts)
-        """By target."""
         self.kinds: dict[str, list[str]] = {}
         """Target -> the kinds of fault that its runs on hosts draw from."""
         self.canary = CanaryStats()
@@ -326,8 +320,6 @@ class Totals:
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
             self.kinds = entry.get("kinds", {})
-            for target, by_fault_set in entry.get("drawable", {}).items():
-                self.pairs[target].by_fault_set = by_fault_set
             self.stop_reason, self.no_room = None, ""
             self.started_at = self.started_at or at
         elif self.stop_reason is None and self.no_room:
@@ -393,7 +385,6 @@ class Totals:
             self.aborted.pop(job.replaces, None)
             if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
-                self.pairs[job.target].plan(job.prefer)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest_bytes = max(self.largest_bytes, runs.bytes)
@@ -413,8 +404,6 @@ class Totals:
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.target, job.fault_set), RunCounts()).add(runs)
-        if runs.pairs is not None:
-            self.pairs[job.target].count(runs.pairs)
         self._count_repeats(job, runs)
         self._count_failures(job, runs, at)
         if runs.completed > runs.harness:
@@ -471,8 +460,6 @@ class Totals:
             cause = [*outcome.harness, *outcome.unknowns][0].why
             runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
-        if outcome.coverage.faults:
-            runs.pairs = self.pairs[job.target].worth_recording(outcome.coverage.pairs(), job.prefer)
         runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key

@@ -88,10 +88,8 @@ class CoverageSummary(msgspec.Struct, frozen=True):
     faults: int
     """Number of verified faults."""
     epochs: int
-    states: int
-    """Distinct abstract states of the ensemble."""
     only: list[str]
-    """Faults by target, and partitions, that the other campaign never had."""
+    """Faults by target that the other campaign never had."""
 
 
 class SystemChange(msgspec.Struct, frozen=True):
@@ -386,10 +384,9 @@ def _total(sides: Iterable[_Side]) -> _Side:
 
 def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
     covered, only = side.covered, sorted(_injected(side.covered) - _injected(other.covered))
-    return CoverageSummary(side.runs, side.failed, covered.verified(), covered.epochs, len(covered.states), only)
+    return CoverageSummary(side.runs, side.failed, covered.verified(), covered.epochs, only)
 
 
 def _injected(covered: Coverage) -> set[str]:
-    """Every fault with its target, and every shape of partition, that took effect."""
-    faults = {f"{kind} of {target}" for kind, targets in covered.faults.items() for target in targets}
-    return faults | {f"partition {shape}" for shape in covered.partitions}
+    """Every fault that took effect, with its target."""
+    return {f"{kind} of {target}" for kind, targets in covered.faults.items() for target in targets}

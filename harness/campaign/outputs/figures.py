@@ -7,19 +7,15 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from onethrone.checker.plural import join_with_and
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.summary_file import time_of_day
-from onethrone.harness.campaign.planning.preference import PairCounts
 from onethrone.nemesis.faults import kind_noun
-from onethrone.nemesis.pairs import STATES, Pair
 
 MEDIAN_MIN, P95_MIN = 5, 20
 SLOTS, SLOT_S = 96, 5.0
@@ -38,24 +34,6 @@ _TARGETS = {
     "store": "the whole store",
     "store-leader": "the store's leader",
     "oldest": "each server in turn",
-}
-_SHAPES = {
-    "halves": "two halves",
-    "isolate": "a server cut off from all others",
-    "split": "some servers cut off together",
-    "bridge": "two sides, joined by one server",
-    "majorities-ring": "a ring in which each server sees another majority",
-    "deaf": "a server can send, but not receive",
-    "mute": "a server can receive, but not send",
-    "one-way": "a link cut in one direction",
-    "link": "a single link cut",
-    "shatter": "every server alone",
-}
-_LINKS = {
-    "whole": "every link",
-    "clean": "groups of {sizes}",
-    "partial": "{sizes} servers, some only through others",
-    "one-way": "groups of {sizes}, and some links in one direction",
 }
 
 
@@ -81,12 +59,10 @@ class Times(NamedTuple):
 
 
 class Matrix(NamedTuple):
-    """Counts by kind of fault and something else.  It has no row or column that is empty, and was expected to be."""
+    """Counts by kind of fault and by target."""
 
     columns: list[str]
     rows: dict[str, list[int]]
-    unseen: Collection[tuple[str, str]] = ()
-    """The rows and columns of the empty cells that a storm can aim at."""
 
 
 def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
@@ -155,78 +131,15 @@ def describe_after(after: str) -> str:
 
 
 def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
-    """Verified faults by whom they aimed at."""
-    cells = ((kind, target, n) for kind, counts in covered.faults.items() for target, n in counts.items())
-    return _matrix((kind, _describe_target(target, words), n) for kind, target, n in cells)
-
-
-def by_state(covered: Coverage, drawable: Iterable[str], words: Vocabulary) -> Matrix:
-    """The servers that faults hit, by their state at that moment, and the `drawable` pairs that none met."""
-    cells = dict.fromkeys(map(Pair.parse, drawable), 0)
-    cells |= {Pair(kind, state): n for kind, counts in covered.victims.items() for state, n in counts.items()}
-    named = [(kind, _describe_state(state, words), n) for (kind, state), n in cells.items()]
-    unseen = {(kind_noun(kind), state) for kind, state, n in named if not n}
-    return _matrix(named, [_describe_state(state, words) for state in STATES])._replace(unseen=unseen)
-
-
-def growth_curve(pairs: PairCounts) -> str:
-    """The outline of an SVG path in a square of 100: pairs seen, of those that can be drawn, over the runs."""
-    firsts, drawable = sorted(pairs.first_run.values()), len(pairs.drawable)
-    seen_by_run = {run: seen for seen, run in enumerate(firsts, 1)}
-    steps = (f"H{100 * (run - 1) / pairs.counted:.2f}V{100 - 100 * n / drawable:.2f}" for run, n in seen_by_run.items())
-    return f"M0 100{''.join(steps)}H100"
-
-
-def untried(covered: Coverage, kinds: Collection[str], words: Vocabulary) -> list[str]:
-    """The faults that a storm of these kinds can draw, and that did not happen."""
-    possible, _, shapes = coverage.reachable(kinds)
-    if covered.lease:  # its storm has other targets, and shapes mean less
-        possible, shapes = {kind: {} for kind in kinds}, []
-    missing = {
-        kind: [t for t in targets if t not in covered.faults.get(kind, {})] for kind, targets in possible.items()
-    }
-    lines = [
-        f"{kind_noun(kind)}, aimed at: {', '.join(_describe_target(target, words) for target in targets)}"
-        for kind, targets in missing.items()
-        if targets and kind in covered.faults
-    ]
-    lines += [f"partition: {describe_shape(shape)}" for shape in shapes if shape not in covered.partitions]
-    if absent := [kind_noun(kind) for kind in possible if kind not in {*covered.faults, *covered.refused}]:
-        lines.append(f"never drawn: {', '.join(absent)}")
-    return lines
-
-
-def describe_shape(shape: str) -> str:
-    """A shape of partition in words, with the name that schedules use."""
-    return f"{_SHAPES[shape]} ({shape})" if shape in _SHAPES else shape
-
-
-def describe_side(key: str, words: Vocabulary) -> str:
-    """The words for a key of a shape in `Coverage.partitions`.
-
-    >>> describe_side("clean 2+1, the leader alone", Vocabulary())
-    'groups of 2 and 1; the leader alone'
-    """
-    links, _, side = key.partition(", ")
-    kind, _, sizes = links.partition(" ")
-    connected = _LINKS[kind].format(sizes=join_with_and(sizes.split("+"))) if kind in _LINKS else links
-    return f"{connected}; {side.replace('leader', words.leader)}"
+    """Verified faults by whom they aimed at, the most frequent target first."""
+    table: dict[str, Counter[str]] = {}
+    for kind, targets in covered.faults.items():
+        for target, count in targets.items():
+            table.setdefault(kind_noun(kind), Counter())[_describe_target(target, words)] += count
+    columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
+    return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})
 
 
 def _describe_target(target: str, words: Vocabulary) -> str:
     roles = {"leader": words.leader, "follower": words.follower}
     return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())
-
-
-def _describe_state(state: str, words: Vocabulary) -> str:
-    return state.replace("-", " ").replace("leader", words.leader).replace("follower", words.follower)
-
-
-def _matrix(cells: Iterable[tuple[str, str, int]], first: Iterable[str] = ()) -> Matrix:
-    """The columns are the `first`, then the others by their sums."""
-    table: dict[str, Counter[str]] = {}
-    for kind, column, count in cells:
-        table.setdefault(kind_noun(kind), Counter())[column] += count
-    columns = [column for column in first if any(column in counts for counts in table.values())]
-    columns += [column for column, _ in sum(table.values(), Counter()).most_common() if column not in columns]
-    return Matrix(columns, {kind: [counts[column] for column in columns] for kind, counts in sorted(table.items())})

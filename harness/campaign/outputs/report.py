@@ -20,7 +20,6 @@ from onethrone.harness.campaign.analysis.results import CampaignResults, read
 from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
-from onethrone.harness.campaign.planning.preference import PairCounts
 from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.common import files
 from onethrone.harness.report.formatting import duration, thousands, visible
@@ -48,9 +47,6 @@ class SystemView(NamedTuple):
     elections: list[figures.Times]
     slowest: list[dict[str, Any]]
     by_target: figures.Matrix
-    by_state: figures.Matrix
-    growth_curve: str
-    untried: list[str]
     longest_runs: dict[str, str]
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
     limited_run: str
@@ -92,18 +88,15 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
-    campaign, plan, verdict = results.folder, results.plan, results.verdict
+    campaign, verdict = results.folder, results.verdict
     total = results.outcomes.of(system.target)
     covered, words = total.coverage, total.words
-    pairs = results.totals.pairs[system.target] if system.growth else PairCounts()
     cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if system.target in failure.targets)
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
         for slow in summary["slowest"]
         if slow["target"] == system.target
     ]
-    targets = tuple(target for target in plan.targets if target.name == system.target)
-    kinds = msgspec.structs.replace(plan, targets=targets).kinds()
     return SystemView(
         system,
         total.system.partition(" ")[2],
@@ -115,9 +108,6 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         figures.elections(covered),
         slowest[:SLOWEST],
         figures.by_target(covered, words),
-        figures.by_state(covered, pairs.drawable, words),
-        figures.growth_curve(pairs),
-        figures.untried(covered, [kind for kind in kinds if kind not in system.untestable.faults], words),
         {name: failure_details.kept(campaign, folder) for name, (_, folder) in total.longest.items()},
         failure_details.kept(campaign, system.counts.limited.folder),
     )
@@ -140,8 +130,6 @@ def page_of(template: str) -> StandalonePage:
         visible=visible,
         shade=_shade,
         noun=kind_noun,
-        shape=figures.describe_shape,
-        side=figures.describe_side,
         time_of_day=summary_file.time_of_day,
     )
 

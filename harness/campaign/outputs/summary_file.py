@@ -17,7 +17,6 @@ from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, Outcom
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import FailureGroup, RepeatedRun, RunCounts, Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.coverage import Histogram
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.report.formatting import visible
@@ -52,7 +51,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "groups": [_group(group, plan, verdict) for group in verdict.groups],
         "reported_errors": _reported_errors(aggregate),
         **_runs(plan, totals, aggregate),
-        **_covered(aggregate, plan.kinds()),
+        **_covered(aggregate),
         "slowest": [
             {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run, "target": total.target}
             for total in aggregate.by_system
@@ -63,7 +62,6 @@ def summary(results: CampaignResults) -> dict[str, Any]:
 
 def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:
     """A system's result, as `summary.json` and the webhook have it."""
-    growth = system.growth
     return {
         "system": system.name,
         "target": system.target,
@@ -76,7 +74,6 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "checked": system.counts.checked,
         "longest": msgspec.to_builtins(system.counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
-        **({"coverage": msgspec.structs.asdict(growth) | {"sentence": growth.sentence}} if growth else {}),
         **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
         **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
         **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),
@@ -197,17 +194,13 @@ def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
     ]
 
 
-def _covered(aggregate: OutcomeSum, kinds: list[str]) -> dict[str, Any]:
+def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
     """The coverage of the whole campaign."""
     covered = aggregate.coverage()
     return {
         "faults": covered.verified(),
         "epochs": covered.epochs,
-        "states_seen": len(covered.states),
         "faults_by_kind": covered.faults,
-        "victims": covered.victims,
-        "partitions": covered.partitions,
-        "never_reached": coverage.unreached(covered, kinds),
     }
 
 

@@ -72,8 +72,6 @@ def result(results: CampaignResults) -> str:
         lines += ["", *(f"{repeat}." for repeat in lost[-SHOWN_MAX:]), *earlier]
     if results.gaps:
         lines += ["", "Not tested:", *(f"  {gap.system}: {gap}" for gap in results.gaps)]
-    if growing := [f"{system.label}: {system.growth.sentence}" for system in verdict.systems if system.growth]:
-        lines += ["", *growing[:SHOWN_MAX]]
     if remarkable := [system for system in verdict.systems if system.counts.remarks]:
         lines += ["", *(f"{system.label}: {system.counts.remarks}" for system in remarkable[:SHOWN_MAX])]
     lines += [f"\n{results.names[target]}: {finding.sentence}" for target, finding in results.known_errors.items()]

@@ -29,7 +29,6 @@ from onethrone.harness.common import durations
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
@@ -169,19 +168,6 @@ def kinds(plan: CampaignPlan) -> dict[str, list[str]]:
     """By target, the kinds of fault that its runs draw from."""
     fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
     return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
-
-
-def drawable(plan: CampaignPlan) -> dict[str, dict[str, list[str]]]:
-    """By target and fault set, the pairs at which its runs on hosts can aim.  Those with a planted bug count none."""
-    pairs: dict[str, dict[str, list[str]]] = {}
-    for target in plan.targets:
-        if not target.ensemble.bug and (run := plans.any_run(plan, target)):
-            system = system_of(run)
-            rules, value = rules_of(system), run_schedule.run_op_value(run, system, ensemble_of(run))
-            for name, kinds in _fault_sets(plan, target, run)[0].items():
-                of_set = plans.run_plan(plan, run.hosts, target, name, 0, plan.name)
-                pairs.setdefault(target.name, {})[name] = list(map(str, rules.drawable(of_set, kinds, value)))
-    return pairs
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

@@ -52,7 +52,6 @@ from onethrone.harness.plan.options import (
     HealAfter,
     MaxDown,
     NemesisPlan,
-    Probability,
     Seed,
     Speedup,
     TimePlan,
@@ -250,8 +249,6 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
     heal_after_s: HealAfter = 30.0
-    triggers: Probability = 0.0
-    """Of runs on hosts: see `harness.plan.options.NemesisPlan`."""
     canary: Canary = Canary()
     shrink: Shrink = Shrink()
     deadlines: Deadlines = Deadlines()
@@ -281,17 +278,6 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def target(self, name: str) -> Target:
         return next(target for target in self.all_targets if target.name == name)
 
-    def kinds(self) -> list[str]:
-        """Every kind of fault that a run without a planted bug may draw."""
-        bug_free = [target for target in self.targets if not target.ensemble.bug]
-        named = {
-            k
-            for target in bug_free
-            for fault_set in fault_sets_of(self, target)
-            for k in (self.fault_sets[fault_set] or default_kinds())
-        }
-        return [kind for kind in KINDS if kind in named and kind not in self.hosts.unsupported_faults]
-
 
 def seconds_of(text: str, where: str) -> float:
     """Seconds of a length of time such as "90s", "30m", "8h", "2d".  Raises UsageError."""
@@ -308,7 +294,7 @@ def read(path: Path) -> CampaignPlan:
     """
     unreadable: list[Problem] = []
     document = toml_document.read(path, CampaignPlan)
-    plan = toml_document.decode(_without_simulator(document), CampaignPlan, unreadable, as_data=True)
+    plan = toml_document.decode(_without_old_keys(document), CampaignPlan, unreadable, as_data=True)
     toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
     return plan
 
@@ -330,7 +316,7 @@ def load(
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     _check_needs_no_simulator(document, path)
-    document = _without_simulator(document)
+    document = _without_old_keys(document)
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
@@ -349,11 +335,12 @@ def _check_needs_no_simulator(document: Document, path: Path) -> None:
         warn(f"{path}: [simulator] is ignored, because campaigns run only on hosts; use `onethrone simulate`")
 
 
-def _without_simulator(document: Document) -> Document:
-    """Remove the keys for simulated runs, which version 0.4 saved in every plan."""
+def _without_old_keys(document: Document) -> Document:
+    """Remove the keys that version 0.4 saved in every plan, and that mean nothing now."""
     _, *targets = toml_document.system_tables(document)
     for table, key in (
         (document, "simulator"),
+        (document, "triggers"),
         (document.get("deadlines"), "seed_s"),
         (document.get("retention"), "failing_seeds"),
         *((target, "on") for target in targets),
@@ -531,7 +518,6 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         ),
         nemesis=NemesisPlan(
             heal_after_s=plan.heal_after_s,
-            triggers=plan.triggers,
             max_down=plan.hosts.max_down,
             never=tuple(name for name in plan.hosts.never if name in hosts.names),
         ),

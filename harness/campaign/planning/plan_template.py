@@ -58,7 +58,6 @@ name = "campaign"             # the campaign's folder is results/<name>/<UTC tim
 seed = 0                      # the first seed; runs and searches take the next ones
 length = "8h"                 # --for overrides it
 heal_after_s = 30.0           # how long a host keeps its faults after it loses contact with its run
-triggers = 0.0                # on hosts, the probability that a fault waits for an event (docs/schedules.md)
 report_s = 60.0               # seconds between two versions of the report
 fail_on_reported_errors = false  # true: errors that the servers report make the campaign invalid
 

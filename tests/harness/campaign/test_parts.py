@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import itertools
 import os
 import re
 import signal
@@ -30,7 +29,7 @@ from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
-from tests.checker.story import Story, cut
+from tests.checker.story import Story
 from tests.support.campaign_folders import make_job
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
@@ -64,55 +63,10 @@ def killed() -> Story:
     return story
 
 
-def test_a_fault_is_counted_by_its_word_and_by_the_state_that_its_victim_was_in(killed: Story, tmp_path: Path) -> None:
+def test_a_fault_is_counted_by_its_word(killed: Story, tmp_path: Path) -> None:
     result = read(killed, tmp_path)
     assert result.faults == {"kill": {"leader": 1}}
-    assert result.victims == {"kill": {"leader": 1}}
     assert result.epochs == 2
-
-
-@pytest.mark.parametrize(
-    ("host", "at", "state"),
-    [
-        ("n1", 0.3, "booting"),
-        ("n1", 2.1, "follower"),
-        ("n3", 2.1, "down"),
-        ("n2", 2.5, "candidate"),
-        ("n2", 2.76, "new-leader"),
-        ("n2", 2.8, "new-leader"),
-        ("n1", 2.81, "voter"),
-        ("n2", 4.0, "leader"),
-        ("n1", 4.0, "follower"),
-        ("n3", 5.3, "booting"),
-        ("n3", 5.6, "follower"),
-    ],
-)
-def test_a_fault_meets_the_state_of_the_election_at_its_instant(
-    host: str, at: float, state: str, killed: Story, tmp_path: Path
-) -> None:
-    killed.started("n3", at=5.1)
-    killed.state("n3", at=5.2)
-    killed.follow("n3", "n2", 2, at=5.5)
-    hit(killed, "pause", host, at=at, until=at + 0.02, effects=[{"paused": [host]}])
-    assert read(killed, tmp_path).victims["pause"] == {state: 1}
-
-
-@pytest.mark.parametrize(
-    ("of_n1", "of_n2"),
-    [
-        ({}, {"candidate_epoch": 2}),
-        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 1, "to": 3}}),
-        ({"granted": {"epoch": 2, "to": 2}}, {"granted": {"epoch": 2, "to": 2}}),
-    ],
-)
-def test_of_two_servers_without_a_leader_the_one_that_asks_for_votes_is_the_candidate(
-    of_n1: dict[str, Any], of_n2: dict[str, Any], killed: Story, tmp_path: Path
-) -> None:
-    killed.state("n1", at=2.3, **of_n1)
-    killed.state("n2", at=2.3, **of_n2)
-    hit(killed, "clock", "n1", at=2.4, until=2.5, effects=[])
-    hit(killed, "clock", "n2", at=2.6, until=2.7, effects=[])
-    assert list(read(killed, tmp_path).victims["clock"]) == ["voter", "candidate"]
 
 
 def test_the_time_without_a_leader_is_put_down_to_the_fault_that_began_it(killed: Story, tmp_path: Path) -> None:
@@ -129,30 +83,8 @@ def test_what_was_not_verified_covers_nothing(tmp_path: Path) -> None:
     story.add("nemesis", "invoke", "pause", messages, at=1.0)
     story.add("nemesis", "fail", "pause", messages, at=1.1)
     result = read(story, tmp_path)
-    assert result.faults == result.victims == {}
+    assert result.faults == {}
     assert result.refused == {"pause": 1}
-
-
-def test_a_partition_is_counted_by_what_it_leaves_and_where_the_leader_is(tmp_path: Path) -> None:
-    story = Story(3)
-    story.elect("n3", epoch=1, at=0.5)
-    effects = cut("n3", "n1 n2")
-    hit(story, "partition", "n3", at=2.0, until=3.0, effects=effects, shape="isolate", grudge=effects[0]["drops"])
-    result = read(story, tmp_path)
-    assert result.partitions == {"isolate": {"clean 2+1, the leader alone": 1}}
-    assert any(state.endswith("| clean 2+1") for state in result.states)
-
-
-@pytest.mark.parametrize(("stale", "new"), [("n1", "n3"), ("n3", "n1")])
-def test_without_epochs_the_newer_leader_counts_whatever_its_name(stale: str, new: str, tmp_path: Path) -> None:
-    story = Story(3, unjudged=["unique-leader"])
-    for host, at in ((stale, 0.5), (new, 1.0)):
-        story.state(host, "LEADING", "broadcast", at=at, leader=story.sid(host), established=True)
-    effects = cut(new, f"n2 {stale}")
-    hit(story, "partition", new, at=2.0, until=3.0, effects=effects, shape="isolate", grudge=effects[0]["drops"])
-    result = read(story, tmp_path)
-    assert result.partitions == {"isolate": {"clean 2+1, the leader alone": 1}}
-    assert result.epochs == 2
 
 
 def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
@@ -160,39 +92,6 @@ def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
     reason = "leader (nobody leads: a random one)"
     hit(story, "pause", "n1", at=1.0, until=2.0, effects=[{"paused": ["n1"]}], reason=reason)
     assert read(story, tmp_path).faults == {"pause": {"a substitute": 1}}
-
-
-def test_what_was_never_reached_is_listed() -> None:
-    result = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"candidate": 1}})
-    never = coverage.unreached(result, ["kill", "partition"])
-    assert "kill of leader" not in never["faults"]
-    assert "kill of all" in never["faults"]
-    assert "kill while candidate" not in never["victims"]
-    assert "kill while new-leader" in never["victims"]
-    assert "isolate" in never["partitions"]
-    assert not any("pause" in text for text in never["faults"])
-
-
-SERVERS = ("a", "b", "c", "d")
-PAIRS = list(itertools.permutations(SERVERS, 2))
-
-
-@given(st.sets(st.sampled_from(PAIRS)))
-def test_parts_of_the_links_are_those_of_a_naive_search(drops: set[tuple[str, str]]) -> None:
-    def near(a: str) -> set[str]:
-        return {b for b in SERVERS if b != a and (a, b) not in drops and (b, a) not in drops}
-
-    parts: set[frozenset[str]] = set()
-    for server in SERVERS:
-        group = {server}
-        while more := set().union(*(near(member) for member in group)) - group:
-            group |= more
-        parts.add(frozenset(group))
-    sizes = "+".join(map(str, sorted(map(len, parts), reverse=True)))
-    one_way = any((b, a) not in drops for a, b in drops)
-    whole = all((a, b) not in drops for part in parts for a in part for b in part)
-    word = "one-way" if one_way else "clean" if whole else "partial"
-    assert coverage.links(SERVERS, drops) == (f"{word} {sizes}" if drops else "whole")
 
 
 @given(st.lists(st.floats(1, 1e6), min_size=1, max_size=60), st.floats(0.01, 1))
@@ -386,7 +285,7 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
         job = make_job(number)
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
-        outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
+        outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}})), folder)
         write_run(state, job, valid=1)
         once = results.read(tmp_path).outcomes
         assert once.of("plain").coverage.faults == {"kill": {"leader": 2 * number}}

@@ -86,12 +86,10 @@ def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder:
     assert all(group["bug"] != result["canary"]["bug"] for group in result["groups"])
 
 
-def test_what_was_covered_is_counted_and_what_was_not_is_listed(campaign_folder: Path) -> None:
+def test_what_was_covered_is_counted(campaign_folder: Path) -> None:
     result = summary(campaign_folder)
     assert result["faults"] > 0
-    assert result["victims"]
     assert set(result["faults_by_kind"]) <= {"kill", "stop", "host-kill", "pause"}
-    assert any(result["never_reached"].values())
     times = next(row["without_leader"] for row in result["by_system"] if row["target"] == "plain")
     assert 0 < times["median_ms"] <= times["max_ms"]
 

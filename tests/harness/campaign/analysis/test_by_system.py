@@ -37,7 +37,7 @@ def held(system: str, *election_ms: float) -> JobOutcome:
     times = Histogram()
     for ms in election_ms:
         times.record(ms)
-    covered = Coverage({"kill": {"leader": 1}}, victims={"kill": {"leader": 1}}, elections={"kill": times})
+    covered = Coverage({"kill": {"leader": 1}}, elections={"kill": times})
     return JobOutcome(valid=1, system=system, words=RAFT, coverage=covered)
 
 

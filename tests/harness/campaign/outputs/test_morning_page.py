@@ -93,9 +93,6 @@ def sample(tmp_path: Path) -> SampleCampaign:
     messages.job("h00004", failed(PLANTED, "n2's accepted epoch fell from 2 to 1", ""), "planted", bug="forgets-epoch")
     coverage = Coverage(
         faults={"kill": {"leader": 1204}},
-        victims={"kill": {"follower": 3, "leader": 1201}},
-        partitions={"isolate": {"clean 4+1, the leader alone": 2}},
-        states={"1 leading broadcast, 4 following broadcast | whole": 900},
         elections={"kill": lengths(300, 310, 1200, 4000)},
         slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
@@ -176,11 +173,10 @@ def test_nothing_that_came_from_a_host_is_markup(page: Page) -> None:
     expect(page).not_to_have_title("owned")
 
 
-def test_coverage_shows_what_came_and_what_never_did(page: Page) -> None:
+def test_coverage_shows_what_came(page: Page) -> None:
     folded = page.locator("#coverage details").first
     folded.locator("summary").click()
     expect(folded.locator("table.cells").last.locator("tbody tr")).to_have_text(["kill1\u202f204"])
-    expect(folded.locator(".untried")).to_contain_text("majorities-ring")
     expect(page.locator("#elections table").first).to_contain_text("4.00 s")
     expect(page.locator("#elections circle").first).to_be_visible()
 

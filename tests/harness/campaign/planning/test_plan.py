@@ -298,10 +298,10 @@ def test_a_target_is_named_after_its_file_and_release_without_the_suffix(tmp_pat
 
 
 @pytest.mark.parametrize("processes", [0, 1])
-def test_the_keys_that_version_0_4_had_for_the_simulator_are_ignored(
+def test_the_keys_that_only_version_0_4_had_are_ignored(
     processes: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old = f"simulator.processes = {processes}\ndeadlines.seed_s = 9\nretention.failing_seeds = 5\n"
+    old = f"simulator.processes = {processes}\ndeadlines.seed_s = 9\nretention.failing_seeds = 5\ntriggers = 0.0\n"
     assert load(write(tmp_path, old + "[[targets]]\non = ['hosts', 'simulator']")) == load(
         write(tmp_path, "[[targets]]")
     )
