@@ -71,18 +71,9 @@ WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60
 """The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
 
 KINDS: dict[str, Kind] = {}
-"""Every kind of `nemesis.kinds`, by its name."""
+"""Every kind of `nemesis.kinds`, by its name, the simplest first."""
 BACKENDS: dict[str, Backend] = {}
 """The back ends of all kinds, by their names."""
-
-_DRAW_ORDER = (
-    "partition", "flap", "loss", "rate", "slow", "delay", "reorder", "duplicate", "corrupt", "kill", "stop",
-    "host-kill", "pause", "clock", "cold-start", "rolling-restart", "hold", "disk-full", "step-down", "freeze",
-    "power-cut", "host-clock", "disk-slow", "disk-failing", "refuse", "wipe", "restore", "truncate",
-    "bitflip", "cut-port", "cut-clients", "upgrade", "rolling-upgrade",
-)  # fmt: skip
-"""What a seed draws depends on the order of `KINDS`, so that of release 0.3 is frozen.  Later kinds are not listed:
-they follow in the order of their modules' names."""
 
 
 class DeclarationError(TypeError):
@@ -126,9 +117,8 @@ def _register_all() -> None:
     modules = [
         importlib.import_module(info.name) for info in pkgutil.iter_modules(kinds.__path__, f"{kinds.__name__}.")
     ]
-    position = {name: index for index, name in enumerate(_DRAW_ORDER)}
     declared = [kind for module in modules for kind in kinds_in(module)]
-    for kind in sorted(declared, key=lambda kind: position.get(getattr(kind, "name", ""), len(position))):
+    for kind in sorted(declared, key=lambda kind: kind.simplicity):
         register(kind)
 
 
@@ -242,6 +232,8 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         value: dict[str, Any] = {"fault": fault.id, "step": step, "hosts": list(self.hosts)}
         if fault.targets:
             value["targets"], value["reason"] = list(self.targets), self.reason
+        if fault.scenario:
+            value["scenario"] = fault.scenario
         if fault.shape:
             value["shape"] = fault.shape
         if self.grudge and not any("names" in effect for effect in self.effects):  # readers take it for cut links
@@ -326,8 +318,8 @@ def _check_conditions(fault: Fault, kind: Kind) -> None:
         return
     if fault.for_s is None:
         raise FaultError("until", "a fault that is held needs for_s, the least time that it lasts")
-    if fault.when is not None:
-        raise FaultError("until", "a fault that waits for an event (when) cannot be held")
+    if fault.has_own_timer:
+        raise FaultError("until", "a fault that waits for an event (when) cannot be held, unless it `blocks`")
     if len(kind.parts(fault, 3)) > 1:
         raise FaultError("until", f"a {fault.kind} is several faults in a row, which cannot be held")
 

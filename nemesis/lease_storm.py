@@ -20,10 +20,8 @@ The rules:
 5.  An earlier fault may have left a candidate that acts for ever, and so no longer competes.  The scenario of rule 4
     first kills all candidates but the holder, which brings them back into the queue.
 6.  Where a kind is not available, a scenario takes the next one that will do, or leaves the fault out.
-7.  A storm that prefers some pairs of a kind and a state (`nemesis.pairs`) aims at the next of them before every second
-    basic scenario.  Its first pass may then not fit.
-8.  Each pass has one paired round of a fault of names (`nemesis.name_rounds`) after its basic scenarios, or before
-    each if there are few other kinds.  The other faults are drawn as without it.
+7.  Each pass has one paired round of a fault of names (`nemesis.name_rounds`) after its basic scenarios, or before
+    each if there are few other kinds.
 
 Example: the beginning of a schedule for one store and three candidates, with a lease of 4 s.
 
@@ -42,13 +40,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import name_rounds, pairs, storm, targets
+from onethrone.nemesis import name_rounds, storm, targets, templates
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
 from onethrone.nemesis.limits import NO_LIMITS, Limits
 from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
-from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.storm import Round
 from onethrone.nemesis.targets import ACTING, CANDIDATE, STORE, STORE_LEADER, WAITING
@@ -67,6 +64,10 @@ SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 36, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
 """What the faults of the store's leader add to the default: in leases, and in seconds for the store's elections."""
+FEW_KINDS = 3
+"""With no more other kinds than this, the user has asked for the faults of names."""
+TRIGGERED, WAIT_MAX_S = 0.5, 20.0
+"""The probability that a fault on top of another waits for an event, and the longest that it waits."""
 
 CUT, REFUSE, PAUSE, KILL, STOP = ("partition",), ("refuse",), ("pause", "freeze"), ("kill", "power-cut"), ("stop",)
 SLOW_STORE = ("slow-store",)
@@ -85,7 +86,7 @@ class Roles(NamedTuple):
     @property
     def has_few_kinds(self) -> bool:
         """Whether faults of names, if there are any, are what the user has asked for."""
-        return len({*self.store_kinds, *self.candidate_kinds}.difference(NAME_KINDS)) <= storm.FEW_KINDS
+        return len({*self.store_kinds, *self.candidate_kinds}.difference(NAME_KINDS)) <= FEW_KINDS
 
     def allow(self, kind: str, target: str) -> bool:
         """Whether this kind can hit everybody whom the target may mean, and that is somebody."""
@@ -96,8 +97,6 @@ class Roles(NamedTuple):
 
 
 _NEED_THREE_STORES = ("minority", "majority-without-leader")
-_AIMS = {pairs.HOLDER: ACTING, pairs.STANDBY: WAITING, pairs.TAKEOVER: WAITING, pairs.STORE: STORE_LEADER}
-"""The target for each state."""
 _NOUNS = {ACTING: "the holder", STORE: "the store", STORE_LEADER: "the store's leader"}
 
 
@@ -109,10 +108,6 @@ class _Step(NamedTuple):
     length: float = OUTLASTING
     held: bool = False
     calm: float = CALM
-
-
-_SILENCE = _Step(KILL + PAUSE + CUT + REFUSE, ACTING)
-"""What leaves the lease to run out, so that nobody acts for a while."""
 
 
 def default_s(lease_s: float, stores: int = 1) -> float:
@@ -131,26 +126,13 @@ def waiters(roles: Roles, limits: Limits) -> str:
     return "followers" if limits.max_down is None or limits.max_down >= roles.candidates - 1 else WAITING
 
 
-def drawable(roles: Roles) -> list[Pair]:
-    """The pairs at which a storm can aim."""
-    can_depose = any(roles.allow(kind, ACTING) for kind in _SILENCE.kinds)
-    return [
-        Pair(kind, state)
-        for kind in KINDS
-        for state, target in _AIMS.items()
-        if storm.of_one_server(kind) and roles.allow(kind, target) and (can_depose or state != pairs.TAKEOVER)
-    ]
-
-
 def draw(
     seed: int,
     roles: Roles,
     lease_s: float,
     duration_s: float,
     *,
-    triggers: float = 0.0,
     events: Sequence[str] = (),
-    prefer: Sequence[str] = (),
     limits: Limits = NO_LIMITS,
 ) -> Schedule:
     """Draw a schedule.
@@ -160,9 +142,7 @@ def draw(
         roles: The hosts, and the kinds to draw from.
         lease_s: The duration of the lease.
         duration_s: The time limit of the whole schedule.
-        triggers: The probability that the second fault of a pair waits for one of the `events`.
         events: The events that the system under test reports.
-        prefer: The pairs to aim at, such as "pause:takeover".  Those that are not `drawable` are ignored.
         limits: The basic scenarios choose faults that can keep to them.  `nemesis.limits.within` enforces them.
 
     Raises:
@@ -179,8 +159,7 @@ def draw(
     last = drawer.fault_of(_Step(CUT + REFUSE + PAUSE + KILL + STOP, ACTING))
     recovery_s = storm.PERMANENT_APART_S + (MAJORITY + EVERYONE) * lease_s
     warm_up_s = round(max(CALM_MIN_S, CALM * lease_s), 3)
-    rounds, end_s = storm.place(drawer.rounds(paired, triggers, events, prefer), duration_s - recovery_s, warm_up_s)
-    faults = sorted((fault for round_ in rounds for fault in round_.faults), key=lambda fault: fault.at_s)
+    faults, end_s = storm.place(drawer.rounds(paired, events), duration_s - recovery_s, warm_up_s)
     faults += storm.starting_at(end_s, [replace(last, for_s=None)] if last else [])
     majority_at_s = round(end_s + storm.PERMANENT_APART_S, 3)
     return Schedule(
@@ -258,17 +237,17 @@ def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool)
 
 def _other_templates(roles: Roles) -> list[FaultTemplate]:
     """Every kind's templates, as far as they can hit somebody.  Those for a leader also hit the store's."""
-    templates = []
-    for template in (*storm.deposing(), *storm.others()):
-        templates.append(template._replace(targets=targets.ALIASES.get(template.targets, template.targets)))
+    aimed = []
+    for template in (*templates.deposing(), *templates.others()):
+        aimed.append(template._replace(targets=targets.ALIASES.get(template.targets, template.targets)))
         if template.targets == "leader":
-            templates.append(template._replace(targets=STORE_LEADER))
+            aimed.append(template._replace(targets=STORE_LEADER))
         if template.targets == "leader" and template.shape == "isolate" and roles.stores:
-            templates.append(template._replace(targets=ACTING, shape=FROM_STORE))
+            aimed.append(template._replace(targets=ACTING, shape=FROM_STORE))
     if roles.stores >= 3:  # a smaller store would lose its data permanently
-        templates += [template._replace(targets=STORE_LEADER) for template in storm.alone()]
-    templates = [template for template in templates if template.kind not in NAME_KINDS]
-    return [template for template in templates if roles.allow(template.kind, template.targets)]
+        aimed += [template._replace(targets=STORE_LEADER) for template in templates.alone()]
+    aimed = [template for template in aimed if template.kind not in NAME_KINDS]
+    return [template for template in aimed if roles.allow(template.kind, template.targets)]
 
 
 class _Drawer:
@@ -281,24 +260,20 @@ class _Drawer:
         self._cut_shape = cut_shape(limits)
         self._waiters = waiters(roles, limits)
         self._has_others = bool(_other_templates(roles))
-        self._others = storm.TemplatePool(rng, _other_templates(roles), KINDS)
+        self._others = templates.pool(rng, _other_templates(roles), KINDS)
 
-    def rounds(
-        self, paired: NameRounds, triggers: float, events: Sequence[str], prefer: Sequence[str]
-    ) -> Iterator[Round]:
+    def rounds(self, paired: NameRounds, events: Sequence[str]) -> Iterator[Round]:
         """Rounds without end."""
-        aimed = map(self._aimed, itertools.cycle(pairs.among(prefer, drawable(self._roles))))
         for number in itertools.count():
             scenarios = _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0)
-            for index, scenario in enumerate(scenarios):
-                yield from itertools.islice(aimed, index % 2)
+            for scenario in scenarios:
                 yield from self._paired(paired) if self._roles.has_few_kinds else ()
                 faults = [(self.fault_of(step), step.calm) for step in scenario]
                 yield from (self._round([fault], calm) for fault, calm in faults if fault)
             yield from (of_names := self._paired(paired))
             for has_second in (False, False, True) * 3 if self._has_others or not of_names else ():
                 first = self._other()
-                yield self._round([first, self._on_top_of(first, triggers, events)] if has_second else [first], CALM)
+                yield self._round([first, self._on_top_of(first, events)] if has_second else [first], CALM)
 
     def _paired(self, paired: NameRounds) -> list[Round]:
         return [self._round(faults, CALM)] if (faults := paired.next()) else []
@@ -312,32 +287,21 @@ class _Drawer:
         fault = self._timed(FaultTemplate(kind, step.target, shape if KINDS[kind].shaped else ""), step.length)
         return replace(fault, until=CONVERGED if step.held else "")
 
-    def _aimed(self, pair: Pair) -> Round:
-        template = self._rng.choice(storm.of_one_server(pair.kind))._replace(targets=_AIMS[pair.state])
-        fault = self._timed(template, self._rng.choice((BRIEF, OUTLASTING)))
-        if pair.state == pairs.TAKEOVER and (silence := self.fault_of(_SILENCE)):
-            at_s = round(self._rng.uniform(0.2, 0.8) * self._lease_s, 3)
-            return self._round([silence, replace(fault, at_s=at_s)], CALM)
-        if pair.kind == name_rounds.DNS and (restart := self.fault_of(_Step(KILL + STOP, template.targets, BRIEF))):
-            own = replace(fault, id="aimed", for_s=round(OUTLASTING * self._lease_s, 3))
-            return self._round([own, replace(restart, at_s=storm.PERMANENT_APART_S, targets="@aimed")], CALM)
-        return self._round([fault], CALM)
-
     def _other(self) -> Fault:
-        template = self._others.next()
+        template = next(self._others, None)
         if template is None:
             raise ScheduleError("none of these kinds of fault can hit the candidates or their store")
         fault = self._timed(template, self._rng.choice((BRIEF, OUTLASTING, OUTLASTING, LONG)))
         parts = len(KINDS[fault.kind].parts(fault, self._roles.stores + self._roles.candidates))
         return fault if parts == 1 else replace(fault, for_s=round(max(LONG, parts) * self._lease_s, 3))
 
-    def _on_top_of(self, first: Fault, triggers: float, events: Sequence[str]) -> Fault:
+    def _on_top_of(self, first: Fault, events: Sequence[str]) -> Fault:
         """A fault that starts while the first is in force, or at an event during it or the takeover after it."""
         second, first_s = self._other(), first.for_s or 0.0
-        may_wait = second.targets in (ACTING, WAITING) and second.shape in ("", *storm.SHAPES_THAT_WAIT)
+        may_wait = second.targets in (ACTING, WAITING) and second.shape in ("", *templates.SHAPES_OF_ONE)
         may_wait &= len(KINDS[second.kind].parts(second, 3)) == 1
-        if events and may_wait and self._roles.allow(second.kind, targets.REPORTER) and self._rng.random() < triggers:
-            when = When(self._rng.choice(events), within_s=round(min(storm.WAIT_MAX_S, first_s + self._lease_s), 3))
+        if events and may_wait and self._roles.allow(second.kind, targets.REPORTER) and self._rng.random() < TRIGGERED:
+            when = When(self._rng.choice(events), within_s=round(min(WAIT_MAX_S, first_s + self._lease_s), 3))
             return replace(second, at_s=storm.PERMANENT_APART_S, targets=targets.REPORTER, when=when)
         return replace(second, at_s=round(self._rng.uniform(0.1, 0.9) * first_s, 3))
 
@@ -345,7 +309,5 @@ class _Drawer:
         return Round(faults, max(CALM_MIN_S, calm * self._lease_s))
 
     def _timed(self, template: FaultTemplate, leases: float) -> Fault:
-        for_s = round(leases * self._lease_s * self._rng.uniform(1, JITTER), 3)
-        params = KINDS[template.kind].draw(self._rng, template.variant)
-        fault = Fault("", template.kind, 0.0, for_s, template.targets, template.shape, params)
-        return storm.sized(fault, self._lease_s)
+        for_s = leases * self._lease_s * self._rng.uniform(1, JITTER)
+        return templates.fault_of(self._rng, template, self._lease_s, for_s)

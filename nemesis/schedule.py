@@ -180,7 +180,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     @property
     def conditional(self) -> bool:
         """Whether anything in it waits for the cluster."""
-        return bool(self.until) or any(fault.after or fault.until for fault in self.faults)
+        return bool(self.until) or any(
+            fault.after or fault.until or (fault.when and fault.when.blocks) for fault in self.faults
+        )
 
     @property
     def spares(self) -> int:
@@ -204,7 +206,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         for fault in with_heirs(self.faults, ids):
             after, before_s = after or fault.after, before_s + waited_s.pop(f"{fault.id}.start", 0.0)
             if fault.id not in ids:
-                before_s += waited_s.pop(f"{fault.id}.stop", 0.0)
+                before_s += waited_s.pop(f"{fault.id}.stop", 0.0) + waited_s.pop(f"{fault.id}.event", 0.0)
                 continue
             kept.append(msgspec.structs.replace(fault, after=after))
             if after and before_s:

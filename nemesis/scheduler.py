@@ -258,6 +258,10 @@ class NemesisScheduler:
         """Whether this fault has to wait for another one's procedure."""
         return fault_id in self._turns[1:]
 
+    def is_armed(self, fault_id: str) -> bool:
+        """Whether this fault still waits for its event."""
+        return fault_id in self._armed
+
     def is_active(self, fault_id: str) -> bool:
         """Whether this fault has begun, and its hosts may still be asked to stop it."""
         return fault_id in self._active
@@ -394,6 +398,8 @@ class NemesisScheduler:
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
         self_started &= not (KINDS[fault.kind].moves or KINDS[fault.kind].changes_members)
+        # Two hosts that each cut their own links would spoil all that waits for this fault.
+        self_started &= not (KINDS[fault.kind].shaped and fault.when.blocks)
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -482,7 +488,7 @@ class NemesisScheduler:
             lasts_s = resolved.fault.for_s
             return (
                 [*commands, StopAfter(resolved, lasts_s)]
-                if active.event is not None and lasts_s is not None
+                if resolved.fault.has_own_timer and lasts_s is not None
                 else commands
             )
         error = _errors(answers)
@@ -544,6 +550,7 @@ def _arm_op(type: OpType, arm: Arm, error: str | None = None, server: str | None
     fault = arm.fault
     value = {"fault": fault.id, "step": ARM, "hosts": list(arm.hosts), "effects": []}
     value |= {"when": msgspec.to_builtins(fault.when)} | ({"server": server} if server else {})
+    value |= {"scenario": fault.scenario} if fault.scenario else {}
     return RecordOp("nemesis", type, fault.kind, value, error)
 
 

@@ -2,18 +2,20 @@
 
 The model (docs/schedules.md, "Conditions").  A schedule has one clock.  A condition is a *wait*: the clock stops there
 until the cluster has converged, so everything after it is delayed as long.  The driver decides when a wait is over
-(`checker.watch`), and tells the cursor how long it took.  There are four places for a wait:
+(`checker.watch`), and tells the cursor how long it took.  There are five places for a wait:
 
     f3.start     before a fault with `after` starts           majority     at the end of majority recovery
     f3.stop      before a fault with `until` stops            everyone     at the end of full recovery
+    f3.event     until the event of a trigger that `blocks`; this one does not wait for convergence
 
 The rules:
 
 1.  At one instant, first come the waits that prolong something, then the stops, the phase, the waits before starts,
-    and the starts.
-2.  A *round* lasts from one fault with `after` to the next.  In a schedule with `limit_s`, the storm ends before the
-    first round that would not leave time for the rest.  The first round always runs, and so does one that begins
-    during the warm-up, together with the last, or in the middle of a fault that cannot be cut short.
+    the starts, and the waits for events.
+2.  A *round* lasts from one fault with `after` to the next that is not in the middle of a scenario.  In a schedule with
+    `limit_s`, the storm ends before the first round that would not leave time for the rest.  The first round always
+    runs, and so does one that begins during the warm-up, together with the last, or in the middle of a fault that
+    cannot be cut short.
 3.  The waits that are still to come are expected to be as long as the five longest so far.  So a run exceeds its limit
     only if the cluster is slower at the end than it ever was before.
 
@@ -47,7 +49,7 @@ from onethrone.nemesis.schedule import Schedule, with_heirs
 
 PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 
-_PROLONG, _STOP, _PHASE, _BEFORE_START, _START = range(5)
+_PROLONG, _STOP, _PHASE, _BEFORE_START, _START, _EVENT = range(6)
 """The order at one instant."""
 
 WAITS_TO_COME = 5
@@ -63,6 +65,7 @@ class TimelineEntry(NamedTuple):
     fault: Fault | None = None
     wait: str = ""
     """Of a wait: its key in `Schedule.waited_s`."""
+    begins_round: bool = False
 
     @property
     def holds(self) -> bool:
@@ -70,18 +73,23 @@ class TimelineEntry(NamedTuple):
         return self.wait.endswith(f".{STOP}")
 
     @property
-    def begins_round(self) -> bool:
-        """Whether it is the wait before a fault's start."""
-        return self.wait.endswith(f".{START}")
+    def awaited_trigger(self) -> str:
+        """The id of the fault for whose event it waits; empty for any other entry."""
+        return self.wait.removesuffix(".event") if self.wait.endswith(".event") else ""
 
 
 def entries(schedule: Schedule) -> list[TimelineEntry]:
     """All entries in the order in which they are due, at the times that they have if no wait takes any time."""
     listed = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in schedule.phases()]
     listed += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in schedule.steps()]
+    begun: set[str] = set()
     for fault in schedule.faults:
         if fault.after:
-            listed.append(TimelineEntry(fault.at_s, WAIT, fault=fault, wait=f"{fault.id}.{START}"))
+            is_first = not fault.scenario or fault.scenario not in begun
+            listed.append(TimelineEntry(fault.at_s, WAIT, "", fault, f"{fault.id}.{START}", begins_round=is_first))
+        begun.add(fault.scenario)
+        if fault.when and fault.when.blocks:
+            listed.append(TimelineEntry(fault.at_s, WAIT, fault=fault, wait=f"{fault.id}.event"))
         if fault.until:
             listed.append(TimelineEntry(schedule.end_s(fault), WAIT, fault=fault, wait=f"{fault.id}.{STOP}"))
     if schedule.until:
@@ -94,7 +102,7 @@ def entries(schedule: Schedule) -> list[TimelineEntry]:
 
 def _rank(entry: TimelineEntry) -> int:
     if entry.step == WAIT:
-        return _BEFORE_START if entry.begins_round else _PROLONG
+        return {START: _BEFORE_START, "event": _EVENT}.get(entry.wait.rpartition(".")[2], _PROLONG)
     return {STOP: _STOP, PHASE: _PHASE, START: _START}[entry.step]
 
 
@@ -146,7 +154,7 @@ class ScheduleCursor:
         if self._index == len(self._entries):
             return None
         entry = self._entries[self._index]
-        return TimelineEntry(entry.at_s + self._delay_s, entry.step, entry.phase, entry.fault, entry.wait)
+        return entry._replace(at_s=entry.at_s + self._delay_s)
 
     def _has_time(self) -> bool:
         """False if the next entry begins a round that has no time to run.  The permanent faults always run."""
@@ -212,7 +220,7 @@ def timed(schedule: Schedule) -> Schedule:
     """
     if not schedule.conditional:
         return schedule
-    waits = [entry for entry in entries(schedule) if entry.step == WAIT]
+    waits = [entry for entry in entries(schedule) if entry.step == WAIT and not entry.awaited_trigger]
     positions = [_position(entry) for entry in waits]
     delays_s = [0.0, *accumulate(schedule.waited_s.get(entry.wait, 0.0) for entry in waits)]
 
@@ -221,7 +229,7 @@ def timed(schedule: Schedule) -> Schedule:
 
     def fixed(fault: Fault) -> Fault:
         at_s, for_s = delayed(fault.at_s, _START), fault.for_s
-        if for_s is not None and fault.when is None:
+        if for_s is not None and not fault.has_own_timer:
             for_s = round(delayed(schedule.end_s(fault), _STOP) - at_s, 6)
         return replace(fault, at_s=at_s, for_s=for_s, after="", until="")
 

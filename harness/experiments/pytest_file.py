@@ -56,7 +56,7 @@ _TABLES = ("hosts", "attach", "ensemble", "time", "nemesis", "workload", "bounds
 _NOT_IN_PLAN = {
     "hosts": ("make", "simulated", "names", "ssh_config", "systems", "allowed", "allow_host_clock"),
     "time": ("limit_s",),
-    "nemesis": ("kinds", "schedule", "triggers", "prefer"),
+    "nemesis": ("kinds", "schedule", "scenarios"),
     "workload": ("client",),
 }
 """Keys that the test itself states, that only matter for drawing faults, or that give consent."""

@@ -24,10 +24,10 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis import pairs
 from onethrone.nemesis.faults import KINDS, conflicts, kind_hint
 from onethrone.nemesis.kinds.backends import HOST_CLOCK
 from onethrone.nemesis.kinds.members import MemberKind
+from onethrone.nemesis.scenarios import SCENARIOS
 
 Server = TypeVar("Server", str, int)
 
@@ -57,7 +57,11 @@ def problems(plan: Plan) -> list[Problem]:
         if kind not in KINDS
     ]
     result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
-    result += [Problem("nemesis", "prefer", why) for why in map(pairs.problem, plan.nemesis.prefer or ()) if why]
+    result += [
+        Problem("nemesis", "scenarios", f"there is no {name!r}; there are: {', '.join(SCENARIOS)}")
+        for name in plan.nemesis.scenarios or ()
+        if name not in SCENARIOS
+    ]
     result += [Problem("", "promises", message) for message in custom.name_problems(plan.promises or ())]
     result += conformance.limit_problems(plan.known_limits)
     try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -11,54 +11,52 @@ from onethrone.checker import schema, synonyms
 from onethrone.checker.facts.names import allowance_ns
 from onethrone.checker.watch import longest_clock_ns
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems.interface import Profile
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.harness.systems.interface import Profile, Timing
+from onethrone.nemesis import name_rounds, storm
+from onethrone.nemesis.faults import Draw, default_kinds
 from onethrone.nemesis.kinds.backends import POWER
 from onethrone.nemesis.kinds.dns import ANSWERS
-from onethrone.nemesis.member_rounds import Changes
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.script import SETTLE_S, Context
 from onethrone.nemesis.timeline import timed
+
+
+def context(run: Mapping[str, Any], timing: Timing, kinds: Collection[str]) -> Context:
+    """What a storm of these kinds knows of a run whose op `run` has this value."""
+    return Context(
+        servers=len(msgspec.convert(run, schema.RunOp).voters),
+        kinds=kinds,
+        detect_s=timing.detect_s,
+        settle_s=SETTLE_S + timing.typical_boot_s,
+        recovery_s=recovery_phase_s(run),
+        snapshot_writes=timing.snapshot_writes,
+    )
 
 
 def draw(
     run: Mapping[str, Any],
+    cluster: Context,
     duration_s: float,
-    detect_s: float,
     *,
-    capabilities: Collection[str],
-    kinds: Collection[str] = (),
-    usual: Draw = Draw.SERVERS,
-    cannot: Collection[str] = (),
-    typical_boot_s: float = 0.0,
-    restart_s: float = 0.0,
-    variety: storm.Variety = storm.NO_VARIETY,
+    chosen: Sequence[str] = (),
+    chosen_kinds: Collection[str] = (),
     isolate_leader: bool | None = None,
-    changes: Changes = storm.USUAL_CHANGES,
 ) -> Schedule:
-    """The schedule for a run whose op `run` has this value.
-
-    `capabilities` are those of every host, `kinds` those to draw from (empty is the `usual` ones that hosts can
-    do), `cannot` kinds that make no sense for the system.  For the rest see `nemesis.storm.draw`.  Raises
-    ScheduleError.
-    """
+    """The schedule for a run whose op `run` has this value.  See `nemesis.storm.draw`.  Raises ScheduleError."""
     run_op = msgspec.convert(run, schema.RunOp)
-    kinds = [kind for kind in kinds or _possible_kinds(usual, capabilities) if kind not in cannot]
-    settle_s = storm.SETTLE_S + typical_boot_s
     tolerated = run_op.quorums().tolerated_failures()
     if run_op.groups is not None:
         tolerated = min(tolerated, 1)  # any three servers may come to form a group, and it has to recover too
+    if not chosen_kinds and (answers := name_rounds.affordable(allowances_s(run_op), duration_s)):
+        cluster = cluster._replace(answers=answers)
     return storm.draw(
         run["seed"],
-        len(run_op.voters),
+        cluster,
         duration_s,
-        capabilities=capabilities,
-        kinds=kinds,
-        pace=storm.Pace(detect_s, settle_s, recovery_phase_s(run), restart_s, run_op.speedup, allowances_s(run_op)),
-        variety=variety,
+        chosen=chosen,
+        chosen_kinds=chosen_kinds,
         tolerated_failures=tolerated,
         isolate_leader=isolate_leader,
-        changes=changes,
     )
 
 
@@ -68,12 +66,16 @@ def allowances_s(run: schema.RunOp) -> dict[str, float]:
     return {each.answer: allowance_ns(each, run.lookup_times) / 1e9 for each in lookups}
 
 
-def usual_draw(profile: Profile, has_spares: bool = False) -> Draw:
-    """Which kinds are drawn on hosts against this system if none are asked for."""
+def usual_kinds(profile: Profile, has_spares: bool = False, capabilities: Collection[str] = ()) -> list[str]:
+    """The kinds that are drawn on hosts against this system if none are asked for.
+
+    Hosts that can really lose their power would, and take minutes to boot.  The user has to ask for that.
+    """
     if profile.lease:
-        return Draw.STORES | Draw.CANDIDATES
+        return default_kinds(Draw.STORES | Draw.CANDIDATES)
     usual = Draw.SERVERS | Draw.SPARES if has_spares else Draw.SERVERS
-    return usual | Draw.DURABLE if profile.features.survives_power_cut else usual
+    has_power_cuts = profile.features.survives_power_cut and POWER.name not in capabilities
+    return default_kinds(usual | Draw.DURABLE if has_power_cuts else usual)
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
@@ -104,9 +106,3 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
                 where=where,
                 remedy=f"It has: {', '.join(events)}." if events else "It has none, so no fault can wait for one.",
             )
-
-
-def _possible_kinds(usual: Draw, capabilities: Collection[str]) -> list[str]:
-    """Hosts that can really lose their power would, and take minutes to boot.  The user has to ask for that."""
-    usual &= ~Draw.DURABLE if POWER.name in capabilities else usual
-    return [kind for kind in default_kinds(usual) if KINDS[kind].works_with(capabilities)]

@@ -87,10 +87,8 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A schedule to run as it is, instead of one drawn from the seed."""
     repeat: Repeat = "conditions"
     """How to run a schedule that has conditions: by those, or by the times that its run recorded."""
-    triggers: Probability = 0.0
-    """The probability that a fault of one server waits for an event, such as "elected", instead of a time."""
-    prefer: tuple[str, ...] | None = None
-    """Pairs of a kind of fault and a state of the election at which the storm aims (`nemesis.pairs`)."""
+    scenarios: tuple[str, ...] | None = None
+    """The scenarios to draw (`nemesis.scenarios`).  None: all."""
     max_down: MaxDown | None = None
     """Maximum number of servers that are broken, or have not rejoined.  None: whatever the schedule wants."""
     never: tuple[str, ...] = ()

@@ -26,6 +26,8 @@ TARGETS = "targets"
 
 _OLD_KEYS = ("lab", "outside", "lease_s", "mixes", "fail_on_complaints")
 """The keys by which we recognize a plan of a version before 0.4."""
+_DROPPED_KEYS = ("triggers", "prefer")
+"""Version 0.4 saved these in its plans.  Scenarios now aim faults and use triggers by themselves."""
 
 
 def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
@@ -36,6 +38,10 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
             f"{path}: this is a system file, not a plan", remedy=Message("Give it as ", Option("system"), f" {path}")
         )
     _refuse_old_plan(document, path)
+    for table in (document, document.get("nemesis")):
+        if isinstance(table, dict):
+            for key in _DROPPED_KEYS:
+                table.pop(key, None)
     return with_absolute_paths(toml.with_canonical_keys(document, kind), path.parent)
 
 

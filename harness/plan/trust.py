@@ -67,7 +67,7 @@ _DATA = {
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "nemesis.never", "simulator.search"), ANY_TEXT),
-    **dict.fromkeys(("known_limits.kind", "known_limits.role", "known_limits.shape", "nemesis.prefer"), ANY_TEXT),
+    **dict.fromkeys(("known_limits.kind", "known_limits.role", "known_limits.shape", "nemesis.scenarios"), ANY_TEXT),
     **{option.flag.key: option.flag.data for option in OPTIONS.values() if option.flag.data},
 }
 """By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""

@@ -49,8 +49,8 @@ from onethrone.nemesis.scheduler import (
 from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import START, WAIT, ScheduleCursor, TimelineEntry
 
-POLL_MS = 50
-"""Simulated milliseconds between two checks of a condition."""
+POLL_MS, EVENT_POLL_MS = 50, 5
+"""Simulated milliseconds between two checks of a condition, and of whether an event has come."""
 
 _NO_VIEW = ClusterView(())
 """Only the start of a fault needs a view, to choose its targets."""
@@ -155,14 +155,23 @@ class SimulatedNemesis:
         self._queue(0)
 
     def _poll(self, entry: TimelineEntry, waited_ms: int) -> None:
+        if self._scheduler.is_armed(entry.awaited_trigger):
+            self._queue(waited_ms + EVENT_POLL_MS)
+        elif entry.awaited_trigger or self._has_converged(entry):
+            self._cursor.advance(waited_ms / 1000)
+            self._queue(0)
+        else:
+            self._queue(waited_ms + POLL_MS)
+
+    def _has_converged(self, entry: TimelineEntry) -> bool:
+        """Whether this wait is over, if only because the bound has passed."""
         ops = self._record.ops
         self._watch.feed(ops[self._watched :])
         self._watched = len(ops)
         outcome = self._watch.outcome(self._world.now)
         if outcome:
             self._scheduler.on_waited(entry, outcome)
-            self._cursor.advance(waited_ms / 1000)
-        self._queue(0 if outcome else waited_ms + POLL_MS)
+        return bool(outcome)
 
     def _apply(self, todo: Commands) -> None:
         for action in todo:

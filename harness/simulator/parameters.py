@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.harness.simulator.clock import MS, US
-from onethrone.nemesis import storm
+from onethrone.nemesis import templates
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 
 REFERENCE_TICK_MS = 500
@@ -72,10 +72,6 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     """Approximate number of transactions between snapshots, which replace the older ones; 0 is the default."""
     observers: int = 0
     """Number of observers (the last servers), if the settings leave that to the seed."""
-    lasting: float = 0.0
-    """The probability that a fault of one server outlasts its burst, when a schedule is drawn."""
-    triggers: float = 0.0
-    """The probability that a fault of one server waits for an event, when a schedule is drawn."""
     branches: tuple[Branch, ...] | msgspec.UnsetType = msgspec.UNSET
     """The points at which the run is reseeded, in time order. Seeds draw none; only recorded cases have them."""
 
@@ -127,8 +123,6 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
         parameters,
         snap_count=shape.choice((0, 0, 0, 16, 32, 100)),
         observers=shape.choice((0, 0, 0, 0, 0, 0, 1, 2)),
-        lasting=shape.choice((0.0, 0.0, 0.3, 0.7)),
-        triggers=random.Random(f"triggers {seed}").choice((0.0, 0.0, 0.2, 0.5)),
     )
 
 
@@ -148,7 +142,7 @@ def _swarm(rng: random.Random) -> tuple[str, ...]:
     probability = rng.choice((0.3, 0.5, 0.7))
     chosen = {kind for kind in simulated_kinds(Draw.SWARM) if rng.random() < probability}
     eligible = simulated_kinds(Draw.SWARM_DEPOSING)
-    deposing = list(dict.fromkeys(template.kind for template in storm.deposing() if template.kind in eligible))
+    deposing = list(dict.fromkeys(template.kind for template in templates.deposing() if template.kind in eligible))
     if not chosen.intersection(deposing):
         chosen.add(rng.choice(deposing))
     return tuple(kind for kind in KINDS if kind in chosen)

@@ -35,6 +35,7 @@ from onethrone.harness.systems.onethrone_system import EVENT_LINES, Onethrone
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import BACKENDS, KINDS
 from onethrone.nemesis.schedule import Schedule, ScheduleError
+from onethrone.nemesis.script import SUPPORTING
 from onethrone.node import bugs
 from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Member
 from onethrone.node.protocol.server import Server
@@ -125,15 +126,17 @@ def draw_schedule(
         if kind in KINDS and not KINDS[kind].simulation:
             raise ScheduleError(f"{kind} cannot be simulated; run it on hosts")
     system, _ = _system(servers, "", settings)
+    storm.check_kinds(parameters.kinds, BACKENDS)
+    # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
+    is_default = _has_default_kinds(seed, parameters)
+    context = generator.context(value, system.profile().timing, parameters.kinds or simulated_kinds())
+    supporting = [kind for kind in SUPPORTING if is_default and kind in KINDS and KINDS[kind].simulation]
     return generator.draw(
         value,
+        context._replace(supporting=supporting, events=tuple(EVENT_LINES)),
         settings.duration_s,
-        system.profile().timing.detect_s,
-        capabilities=BACKENDS,
-        kinds=parameters.kinds or simulated_kinds(),
-        variety=storm.Variety(parameters.lasting, parameters.triggers, tuple(EVENT_LINES)),
-        # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
-        isolate_leader=True if _has_default_kinds(seed, parameters) else None,
+        chosen_kinds=() if is_default else parameters.kinds,
+        isolate_leader=True if is_default else None,
     )
 
 

@@ -268,8 +268,8 @@ class Timing:
             for that after a burst.
         boot_bound_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer in
             reach.  A run in which a server takes longer is not valid.
-        restart_s: From a cold start of all servers until clients can write.  If it is not 0, storms include a cold
-            start that one server misses.  That server then votes with a stale disk.
+        restart_s: From a cold start of all servers until clients can write.  A test's rolling restart leaves
+            time for that.
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
         lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
             grow by that.  The default suits any common runtime.  glibc and Go remember nothing.

@@ -39,7 +39,7 @@ class ServerClockFault(OnServers):
         "period_ms": Param("strobe: how long it stops before it leaps", 10, 10_000, optional=True),
     }
     effect = "clock"
-    deposing = (FaultTemplate(name, "leader", variant=FREEZE, rank=8),)
+    deposing = (FaultTemplate(name, "leader", variant=FREEZE),)
     others = (
         FaultTemplate(name, "leader", variant=JUMP),
         FaultTemplate(name, "followers", variant=JUMP),

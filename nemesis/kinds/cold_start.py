@@ -37,11 +37,10 @@ class ColdStart(OnServers):
     effect = "down"
     usual_targets = "all"
     deposing = (
-        FaultTemplate(name, "all", low=0.8, variant=TOGETHER, rank=9),
-        FaultTemplate(name, "all", low=0.8, variant=IN_TURN, rank=9),
-        FaultTemplate(name, "all", low=0.8, variant=ONE_LATE, rank=9),
+        FaultTemplate(name, "all", low=0.8, variant=TOGETHER),
+        FaultTemplate(name, "all", low=0.8, variant=IN_TURN),
+        FaultTemplate(name, "all", low=0.8, variant=ONE_LATE),
     )
-    restarting = (FaultTemplate(name, "all", low=1, variant=STALE_VOTER),)
     request = {"do": "kill"}
     start_verbs = ("is killed", "are killed")
     drawn = Draw.ALWAYS

@@ -36,7 +36,6 @@ class CpuThrottle(OnServers):
         FaultTemplate(name, "follower", variant="long stops"),
         FaultTemplate(name, "followers"),
     )
-    outlasts = True
     request = {"do": "throttle", "period_ms": PERIOD_MS}
     start_verbs = ("is throttled", "are throttled")
     stop_verbs = ("runs at full speed again", "run at full speed again")

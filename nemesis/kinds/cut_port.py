@@ -21,7 +21,6 @@ class CutPort(OnLinks):
         FaultTemplate(name, "follower", "isolate"),
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
-    long = (FaultTemplate(name, "leader", "deaf"),)
     style = "cut"
     simulation = "CutPort"
 

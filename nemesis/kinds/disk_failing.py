@@ -20,7 +20,6 @@ class DiskFailing(OnServers):
     backends = (SECCOMP,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
-    outlasts = True
     style = "down"
     request = {"do": "syncs", "fails": True}
     start_verbs = ("cannot write to its disk", "cannot write to their disks")

@@ -16,7 +16,6 @@ class DiskFull(OnServers):
     backends = (MOUNT,)
     effect = "disk"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
-    outlasts = True
     style = "down"
     request = {"do": "fill"}
     start_verbs = ("has no space on its disk", "have no space on their disks")

@@ -29,7 +29,6 @@ class DiskSlow(OnServers):
         FaultTemplate(name, "follower", variant="very slow"),
         FaultTemplate(name, "followers", variant="slow"),
     )
-    outlasts = True
     style = "poor"
     request = {"do": "syncs"}
     start_verbs = ("has a slow disk", "have slow disks")

@@ -16,7 +16,6 @@ class Hold(AtSender):
         FaultTemplate(name, "leader", "isolate"),
         FaultTemplate(name, "leader", "mute"),
     )
-    outlasts = True
     link_state = "held up"
     healed_state = "flowing again"
     drawn = Draw.ALWAYS

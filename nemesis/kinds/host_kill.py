@@ -15,10 +15,9 @@ class HostKill(OnServers):
     )
     backends = (NFT,)
     effect = "down"
-    deposing = (FaultTemplate(name, "leader", rank=3),)
+    deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "previous-leader"), FaultTemplate(name, "follower"))
-    permanent = (FaultTemplate(name, "", rank=2),)
-    outlasts = True
+    permanent = (FaultTemplate(name, ""),)
     simplicity = 4
     request = {"do": "kill", "how": "kill", "isolate": True}
     start_verbs = ("dies with its host", "die with their hosts")

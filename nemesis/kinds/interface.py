@@ -19,7 +19,6 @@ Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The ru
 2.  A kind is declared once, in a module of this package.  Nothing else has to list it.  Its request names an action of
     `nemesis.injector.actions`, and its simulation a fault model of `harness.simulator.fault_models`.
 3.  `effects` uses the terms of the history (`docs/history.md`); `checker` defines what they mean.
-4.  A new kind changes no seed's faults, unless it says that it is `drawn` without being asked for.
 
 Example: `nemesis/kinds/loss.py` is a complete kind.  `docs/writing-a-fault.md` adds one with a new action.
 """
@@ -106,6 +105,7 @@ class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
         nth: How many times one server has to report the event.
         after_ms: Milliseconds from the event to the start of the fault.
         within_s: Seconds from `at_s` in which the event has to occur.
+        blocks: Whether the rest of the schedule waits for the event, too.
     """
 
     event: str
@@ -113,6 +113,7 @@ class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     nth: int = 1
     after_ms: float = 0.0
     within_s: float = 10.0
+    blocks: bool = False
 
 
 class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -129,6 +130,7 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         when: The event that it waits for, if any.
         after: "converged": it starts only when the cluster has converged and stayed so, or the bound has passed.
         until: "converged": after `for_s`, it is held until the cluster has done so, or the bound has passed.
+        scenario: The scenario that drew it, and the number of that draw, as in "stale-voter.3".
     """
 
     id: str
@@ -141,11 +143,19 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     when: When | None = None
     after: str = ""
     until: str = ""
+    scenario: str = ""
+
+    @property
+    def has_own_timer(self) -> bool:
+        """Whether it waits for an event while the schedule goes on, so that `for_s` counts from that event."""
+        return self.when is not None and not self.when.blocks
 
     @property
     def latest_s(self) -> float:
         """The latest time at which it starts, in seconds since the start of the schedule."""
-        return self.at_s if self.when is None else self.at_s + self.when.within_s + self.when.after_ms / 1000
+        if self.when is None or self.when.blocks:
+            return self.at_s
+        return self.at_s + self.when.within_s + self.when.after_ms / 1000
 
 
 class Param(NamedTuple):
@@ -182,11 +192,9 @@ class FaultTemplate(NamedTuple):
         kind: The name of the kind.
         targets: As in `Fault`.
         shape: As in `Fault`.
-        low: Its shortest duration, as a fraction of the time that a burst has for faults.
+        low: Its shortest duration, as a fraction of the time that `random-faults` has for it.
         high: Its longest duration, likewise.
         variant: Passed to `Kind.draw`, for kinds that have several forms (a clock jumps or freezes).
-        rank: Orders the templates of different kinds where a seed's draw depends on the order.  The order of the
-            registry breaks ties.
     """
 
     kind: str
@@ -195,7 +203,6 @@ class FaultTemplate(NamedTuple):
     low: float = 0.5
     high: float = 1.0
     variant: str = ""
-    rank: int = 100
 
 
 class Change(NamedTuple):
@@ -240,24 +247,17 @@ class Kind:
     deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates that always depose the leader if they last longer than the ensemble takes to notice."""
     others: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """All other templates for bursts."""
+    """All other templates for the scenario `random-faults`."""
     permanent: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates that separate a server cleanly from the remaining majority: until full recovery, or as a held fault."""
-    long: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates for one fault of 20 to 60 s with no other beside it, in runs that have the time."""
-    restarting: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates during which the ensemble restarts, elects and writes.  A storm draws one of them, with no other fault
-    beside it, against systems that declare how long that takes."""
     alone: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates that damage a server permanently.  A storm gives each its own round, and aims all at one server."""
-    outlasts: ClassVar[bool] = False
-    """Whether it may stay in force on one server for several bursts."""
 
     usual_targets: ClassVar[str] = ""
     """Its targets when a test asks for it and names none."""
 
     drawn: ClassVar[Draw] = Draw.NEVER
-    """Where seeds draw it although nobody asked for it.  Any other value changes the faults of those seeds."""
+    """Where seeds draw it although nobody asked for it."""
 
     conflicts: ClassVar[Mapping[str, str]] = {}
     """The kinds that cannot be in one run on hosts with this one, each with the reason."""
@@ -285,7 +285,7 @@ class Kind:
     @property
     def templates(self) -> tuple[FaultTemplate, ...]:
         """All its templates."""
-        return self.deposing + self.others + self.permanent + self.long + self.restarting + self.alone
+        return self.deposing + self.others + self.permanent + self.alone
 
     @property
     def target_param(self) -> str:

@@ -14,8 +14,8 @@ class Partition(OnLinks):
     link_state = "cut"
     healed_state = "restored"
     deposing = (
-        FaultTemplate(name, "leader", "isolate", rank=5),
-        FaultTemplate(name, "majority-without-leader", "split", rank=6),
+        FaultTemplate(name, "leader", "isolate"),
+        FaultTemplate(name, "majority-without-leader", "split"),
     )
     others = (
         FaultTemplate(name, "", "halves"),
@@ -29,13 +29,7 @@ class Partition(OnLinks):
         FaultTemplate(name, "majority-with-leader", "split"),
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
-    permanent = (FaultTemplate(name, "", "isolate", rank=5),)
-    long = (
-        FaultTemplate(name, "", "shatter"),
-        FaultTemplate(name, "", "halves"),
-        FaultTemplate(name, "leader", "isolate"),
-    )
-    outlasts = True
+    permanent = (FaultTemplate(name, "", "isolate"),)
     simplicity = 2
     drawn = Draw.ALWAYS
     simulation = "Partition"

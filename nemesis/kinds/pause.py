@@ -12,7 +12,7 @@ class Pause(OnServers):
         "soon as it starts."
     )
     effect = "paused"
-    deposing = (FaultTemplate(name, "leader", rank=4),)
+    deposing = (FaultTemplate(name, "leader"),)
     others = (
         FaultTemplate(name, "random", low=0.02, high=0.3),
         FaultTemplate(name, "elected", low=0.02, high=0.3),
@@ -21,8 +21,7 @@ class Pause(OnServers):
         FaultTemplate(name, "minority"),
         FaultTemplate(name, "all", low=0.05, high=0.5),
     )
-    permanent = (FaultTemplate(name, "", rank=3),)
-    outlasts = True
+    permanent = (FaultTemplate(name, ""),)
     simplicity = 1
     request = {"do": "pause"}
     start_verbs = ("is paused", "are paused")

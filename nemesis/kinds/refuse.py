@@ -26,7 +26,6 @@ class Refuse(OnLinks):
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
     permanent = (FaultTemplate(name, "", "isolate"),)
-    outlasts = True
     drawn = Draw.STORES | Draw.CANDIDATES | Draw.SWARM_DEPOSING
     simulation = "RefusingLinks"
     refuses = True

@@ -20,7 +20,7 @@ class RollingRestart(OnServers):
     )
     effect = "down"
     usual_targets = "oldest"
-    deposing = (FaultTemplate(name, "oldest", low=0.8, rank=10), FaultTemplate(name, "leader", low=0.8, rank=10))
+    deposing = (FaultTemplate(name, "oldest", low=0.8), FaultTemplate(name, "leader", low=0.8))
     request = {"do": "kill", "how": "stop"}
     start_verbs = ("is stopped", "are stopped")
     drawn = Draw.ALWAYS

@@ -10,10 +10,9 @@ class Stop(OnServers):
     noun = "graceful stop"
     doc = "The server is stopped gracefully (SIGTERM) and started again at the end."
     effect = "down"
-    deposing = (FaultTemplate(name, "leader", rank=2),)
+    deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower", low=0.1),)
-    permanent = (FaultTemplate(name, "", rank=4),)
-    outlasts = True
+    permanent = (FaultTemplate(name, ""),)
     simplicity = 3
     request = {"do": "kill", "how": "stop"}
     start_verbs = ("is stopped", "are stopped")

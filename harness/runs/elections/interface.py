@@ -34,8 +34,8 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.script import Impossible
 
 
 class RunWatch:
@@ -88,8 +88,10 @@ class ElectionRules(Protocol):
             ScheduleError: The time is too short, or no fault is possible.
         """
 
-    def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
-        """Returns the pairs at which `draw` can aim, on hosts that can do just these kinds of fault."""
+    def scenarios(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> dict[str, Impossible | None]:
+        """Returns what each scenario lacks, by its name; None if `draw` can have it.  The arguments are as there."""
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""

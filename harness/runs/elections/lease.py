@@ -26,8 +26,8 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import BACKENDS, KINDS, Draw, default_kinds
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.pairs import Pair
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.script import Impossible
 
 CATCH_UP_S = 10.0
 """Seconds that the hosts get to send their latest acts."""
@@ -50,15 +50,15 @@ class LeaseRules:
             self._roles(plan, capabilities, run),
             self._lease.duration_s,
             time_limit_s(plan, self._system),
-            triggers=plan.nemesis.triggers,
             events=tuple(events_of(plan, self._system)),
-            prefer=plan.nemesis.prefer or (),
             limits=limits,
         )
 
-    def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
-        roles = self._roles(plan, dict.fromkeys(run["ensemble"], BACKENDS), run)
-        return [pair for pair in lease_storm.drawable(roles) if pair.kind in kinds]
+    def scenarios(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> dict[str, Impossible | None]:
+        """None can be chosen: every storm goes through all that a lease has to survive."""
+        return {}
 
     def _roles(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]

@@ -19,13 +19,14 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
+from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import Changes
 from onethrone.nemesis.name_rounds import DNS
-from onethrone.nemesis.pairs import Pair
+from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.storm import Variety, drawable
+from onethrone.nemesis.script import SUPPORTING, Context, Impossible
 from onethrone.nemesis.targets import ClusterView
 
 REPORT_LAG_S = 0.15
@@ -45,28 +46,35 @@ class ServerRules:
     def draw(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
-        """Any server may be the leader, so a kind is drawn only if every host can do it."""
-        system, profile = self._system, self._profile
-        spares = plan.hosts.spares or 0
         return generator.draw(
             run,
-            time_limit_s(plan, system),
-            profile.timing.detect_s,
-            capabilities=set.intersection(*map(set, capabilities.values())),
-            kinds=plan.nemesis.kinds,
-            usual=generator.usual_draw(profile, bool(spares)),
-            cannot={kind for host in capabilities for kind in system.server(host).unsupported_faults},
-            typical_boot_s=profile.timing.typical_boot_s,
-            restart_s=profile.timing.restart_s,
-            variety=Variety(
-                triggers=plan.nemesis.triggers, events=tuple(events_of(plan, system)), prefer=plan.nemesis.prefer or ()
-            ),
+            self._context(plan, capabilities, run),
+            time_limit_s(plan, self._system),
+            chosen=plan.nemesis.scenarios or (),
+            chosen_kinds=plan.nemesis.kinds,
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
-            changes=_possible_changes(system.server(next(iter(capabilities))), spares),
         )
 
-    def drawable(self, plan: Plan, kinds: Collection[str], run: Mapping[str, Any]) -> list[Pair]:
-        return drawable(kinds)
+    def scenarios(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> dict[str, Impossible | None]:
+        context = self._context(plan, capabilities, run)
+        return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items()}
+
+    def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:
+        """Any server may be the leader, so a kind is drawn only if every host can do it."""
+        system, spares = self._system, plan.hosts.spares or 0
+        common = set.intersection(*map(set, capabilities.values()))
+        storm.check_kinds(plan.nemesis.kinds, common)
+        unsupported = {kind for host in capabilities for kind in system.server(host).unsupported_faults}
+        possible = [name for name, kind in KINDS.items() if kind.works_with(common) and name not in unsupported]
+        wanted = plan.nemesis.kinds or generator.usual_kinds(self._profile, bool(spares), common)
+        supporting = () if plan.nemesis.kinds or plan.attach.enabled else SUPPORTING
+        return generator.context(run, self._profile.timing, [kind for kind in possible if kind in wanted])._replace(
+            supporting=[kind for kind in possible if kind in supporting],
+            events=tuple(events_of(plan, system)),
+            changes=_possible_changes(system.server(next(iter(capabilities))), spares),
+        )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         yield from _short_phases(schedule, run)

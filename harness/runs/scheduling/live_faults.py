@@ -17,7 +17,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan, all_hosts, host_names, hosts_of_services
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
-from onethrone.nemesis import SEED_MAX, storm, target_lists
+from onethrone.nemesis import SEED_MAX, scenarios, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.interface import ENDLESS_S
@@ -38,6 +38,14 @@ def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[
     used = {KINDS[kind].backend_on(capabilities) for kind in kinds if kind in KINDS}
     unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
     return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
+
+
+_LIVE_SCENARIOS = tuple(
+    name
+    for name, each in scenarios.SCENARIOS.items()
+    if each.introduces or each in (scenarios.random_faults, scenarios.failover)
+)
+"""A test may end its storm at any instant, and has clients of its own.  So it gets no long or triggered sequences."""
 
 
 class LiveFaults:
@@ -142,11 +150,13 @@ class LiveFaults:
         """
         plan = self.plan.replace(
             seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
-            nemesis=replace(self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, triggers=0.0),
+            nemesis=replace(
+                self.plan.nemesis, kinds=tuple(kinds) or self.plan.nemesis.kinds, scenarios=_LIVE_SCENARIOS
+            ),
             time=replace(self.plan.time, limit_s=0.0),
         )
         drawn = run_schedule.choose(plan, self._system, self._ensemble, self.capabilities, None).schedule
-        faults = [fault for fault in drawn.faults if fault.for_s is not None]
+        faults = [fault for fault in drawn.faults if fault.for_s is not None and fault.when is None]
         if not faults:
             raise UsageError("a storm has no fault of these kinds for this cluster", remedy="Give other kinds.")
         self.prepare(faults)

@@ -24,6 +24,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
@@ -69,6 +70,8 @@ LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """From this multiple of `detect_s` on, and from this time on, the progress lines name a wait between two rounds."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
+EVENT_POLL_S = 0.005
+"""The same for an event, which the next step has to follow closely."""
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
@@ -162,7 +165,10 @@ class NemesisDriver:
                 self._progress.log(f"{objection}, so no fault is injected")
                 break
             is_calm &= entry.step != START
-            if entry.step == WAIT:
+            if entry.awaited_trigger:
+                self._wait_while(partial(self._scheduler.is_armed, entry.awaited_trigger), EVENT_POLL_S)
+                cursor.advance(max(0.0, time.monotonic() - started - entry.at_s))
+            elif entry.step == WAIT:
                 cursor.advance(self._await_condition(entry, started + entry.at_s))
             else:
                 self._on_due(pool, entry)
@@ -186,13 +192,13 @@ class NemesisDriver:
             lost_s += self._wait_while(lambda: self._scheduler.changes_members)
         return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
 
-    def _wait_while(self, condition: Callable[[], bool]) -> float:
+    def _wait_while(self, condition: Callable[[], bool], poll_s: float = POLL_S) -> float:
         """Waits while a condition on the scheduler holds; returns how long that took, in seconds."""
         started, waited_s = time.monotonic(), 0.0
         while True:
             with self._lock:
                 is_over = not condition()
-            if is_over or self.errors or self._ends_within(POLL_S):
+            if is_over or self.errors or self._ends_within(poll_s):
                 return waited_s
             waited_s = time.monotonic() - started
 

@@ -42,7 +42,7 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.nemesis import member_rounds, possible_changes, target_lists
-from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts, default_kinds
+from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts
 from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.kinds.members import SAME, MemberKind
@@ -233,7 +233,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
 
 def usual_kinds(system: System, has_spares: bool = False) -> list[str]:
     """The kinds that a schedule for this system is drawn from if none are asked for."""
-    return default_kinds(generator.usual_draw(system.profile(), has_spares))
+    return generator.usual_kinds(system.profile(), has_spares)
 
 
 def impossible_kinds(system: System, capabilities: Capabilities) -> dict[str, str]:

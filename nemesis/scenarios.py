@@ -1,0 +1,446 @@
+"""Scenarios: the short sequences of faults, waits and load that break consensus (docs/scenarios.md).
+
+The model.  A bug in consensus needs three or four events in the right order, on the right servers.  Faults at random
+times rarely give that, so each known shape is a function here.  It draws its own details, and so differs each time.
+`nemesis.script` has the language, and `nemesis.storm` makes a schedule of many scenarios.
+
+The rules:
+
+1.  A scenario knows roles, timeouts and events, and no system.
+2.  A correct system keeps its promises in every scenario.
+3.  A scenario may miss.  It is *reached* only if the history has the signs that it `shows`.
+
+Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
+
+    @scenario(Sign.NEW_LEADER)
+    def restart_of_all(script: Script) -> None:
+        "All servers crash at once."
+        script.hit(CRASH, "all", 0.5)
+"""
+
+from __future__ import annotations
+
+import enum
+import itertools
+import random
+from collections.abc import Callable
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.nemesis import templates
+from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
+from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.member_rounds import MEMBER_KINDS
+from onethrone.nemesis.name_rounds import NAME_KINDS
+from onethrone.nemesis.script import (
+    CRASH,
+    CUT,
+    DELAY,
+    DETECTED,
+    ELECTED,
+    LOAD,
+    LOOKING,
+    QUIET,
+    Context,
+    Impossible,
+    Script,
+    all_but,
+    several,
+)
+from onethrone.nemesis.targets import REPORTER
+
+WRITERS = 15
+"""Number of writers in a burst of load."""
+WRITES_PER_S = 500
+"""About how many writes a second such a burst commits."""
+BRIEF = 0.15
+"""The timeouts for which a server is down that restarts at once."""
+ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
+LONG_CUT_S = (27.0, 33.0)
+"""TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
+
+
+class Sign(enum.Enum):
+    """What a history shows between the first fault of a scenario and the next scenario."""
+
+    FAULTS = "its faults took effect"
+    NEW_LEADER = "a leader was elected"
+    FAILOVER = "another server took over from the leader"
+    LEADERS_IN_A_ROW = "two leaders in a row were cut off"
+    TAIL = "a cut-off leader left writes unacknowledged"
+    RESTART_IN_ELECTION = "a server went down and started again within an election"
+    STALE_VOTER = "a server that had missed writes came back while there was no leader"
+    CONTESTED = "an election had rival candidates, or took several rounds"
+    ABSENTEE_LED = "a server that had been down or cut off became the leader"
+    HELD_SYNC = "a sync was waiting when the power failed"
+    RECOVERING = "a fault struck before a restarted server had rejoined"
+    HANDOVER = "a leader was asked to step down, and a fault struck before its successor led"
+    SNAPSHOT = "a server installed a snapshot"
+
+
+class Scenario(NamedTuple):
+    """A named function that writes to a `Script`.
+
+    Attributes:
+        name: Its name in plans, schedules and reports.
+        doc: One sentence: what happens.
+        write: The function.  It raises `Impossible` if the run lacks what it needs.
+        shows: The signs by which it is reached.
+        introduces: The kinds of fault that it exists for, and that are not drawn at random.
+        lasts_long: Whether it takes tens of seconds, also in a fast run.
+    """
+
+    name: str
+    doc: str
+    write: Callable[[Script], None]
+    shows: tuple[Sign, ...]
+    introduces: tuple[str, ...]
+    lasts_long: bool
+
+    def why_not(self, context: Context) -> Impossible | None:
+        """What it lacks in this cluster; None if it can be drawn."""
+        try:
+            self.write(Script(random.Random(0), context))
+        except Impossible as lack:
+            return lack
+        return None
+
+
+SCENARIOS: dict[str, Scenario] = {}
+"""Every scenario by its name."""
+
+
+def scenario(
+    *shows: Sign, introduces: tuple[str, ...] = (), lasts_long: bool = False
+) -> Callable[[Callable[[Script], None]], Scenario]:
+    """Makes a `Scenario` of a function, with the function's name and the first line of its docstring."""
+
+    def register(write: Callable[[Script], None]) -> Scenario:
+        name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
+        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long)
+        return SCENARIOS[name]
+
+    return register
+
+
+# ---- any kind of fault -----------------------------------------------------------------------------------------------
+
+
+@scenario(Sign.FAULTS)
+def random_faults(script: Script) -> None:
+    """The leader is deposed, and a few faults of any kind overlap the election."""
+    rng, timeout_s = script.rng, script.context.timeout_s
+    if not (first := next(script.deposing, None) or next(script.others, None)):
+        raise Impossible(CRASH)
+    for_s = DETECTED * timeout_s + rng.uniform(0, min(1.0, timeout_s))
+    script.add(_drawn(script, first, for_s))
+    for template in itertools.islice(script.others, rng.randint(4, 6)):
+        fault = _drawn(script, template, max(0.05, 0.7 * for_s * rng.uniform(template.low, template.high)))
+        may_wait = fault.targets in ONE_SERVER and not fault.shape and script.context.events
+        if may_wait and rng.random() < 0.3:
+            script.add(replace(fault, targets=REPORTER, when=_any_event(script, for_s)))
+        else:
+            script.add(replace(fault, at_s=rng.uniform(0, 0.5 * for_s)))
+
+
+@scenario(Sign.FAILOVER)
+def failover(script: Script) -> None:
+    """Two leaders in turn are down, paused or cut off until the others have replaced them."""
+    separating = list(itertools.islice(script.separating, 2))
+    if not separating:
+        raise Impossible(CRASH)
+    for template in separating:
+        old = script.add(_drawn(script, template._replace(targets="leader")))
+        script.converge()
+        script.stop(old)
+        script.converge()
+
+
+# ---- elections -------------------------------------------------------------------------------------------------------
+
+
+@scenario(Sign.RESTART_IN_ELECTION)
+def restart_in_election(script: Script) -> None:
+    """Servers restart just after they have voted, and meet a rival that has not heard of that term."""
+    _slow_links(script, 0.05)
+    rivals = script.start(CRASH, several(script.minority, "follower"))
+    script.hit(CRASH, all_but(rivals), BRIEF)
+    winner = script.on(ELECTED, CUT + CRASH)
+    voters = script.start(_hard_crash(script), all_but(rivals, winner))
+    script.stop(rivals)
+    script.sleep(script.rng.uniform(BRIEF, 0.4))  # a head start, so that a rival times out first
+    script.stop(voters)
+    script.converge()
+
+
+@scenario(Sign.STALE_VOTER)
+def stale_voter(script: Script) -> None:
+    """A minority misses a term and its writes, and returns just as the leader dies and the others restart."""
+    stale = script.start(CRASH, several(script.minority, "follower"))
+    script.hit(CRASH, all_but(stale), BRIEF)
+    script.converge()
+    _write(script, "leader", 0.2)
+    gone = script.start(CRASH, _leader_and(script.minority - 1, f"follower except {stale}"))
+    others = script.start(_hard_crash(script), all_but(stale, gone))
+    script.stop(stale)
+    script.sleep(script.rng.uniform(BRIEF, 0.5))
+    script.stop(others)
+    script.converge()
+
+
+@scenario(Sign.CONTESTED)
+def split_vote(script: Script) -> None:
+    """All servers restart together on slow links, three times, so that their candidacies overlap."""
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.06, 0.14)))
+    winner = ""
+    for _ in range(3):
+        script.hit(CRASH, "all", BRIEF)
+        script.stop(winner)
+        winner = script.on(ELECTED, CRASH, after=0.2)
+    script.sleep(BRIEF)
+
+
+@scenario(Sign.CONTESTED)
+def slow_election(script: Script) -> None:
+    """Votes take about as long as an election, so they arrive when their candidate has moved on."""
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.3, 0.5)))
+    script.hit(("pause", *CUT, *CRASH), "leader", 1.5)
+    script.sleep(4)
+
+
+@scenario(Sign.CONTESTED)
+def late_votes(script: Script) -> None:
+    """The votes for a candidate are held up until the others have elected somebody else."""
+    script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(0.1))
+    script.sleep(0.3)
+    old = script.start(CRASH, "leader")
+    candidate = script.on(LOOKING, ("hold",), "deaf")
+    script.sleep(0.15)
+    script.start(("partition",), candidate, "mute")
+    script.stop(old)
+    script.sleep(script.rng.uniform(0.8, 1.1))
+    script.stop(candidate)
+    script.sleep(1)
+
+
+@scenario(Sign.HANDOVER)
+def interrupted_handover(script: Script) -> None:
+    """A leader is asked to step down, and is cut off before its successor has taken over."""
+    lagging = script.start(CUT, "follower")
+    _write(script, "leader", 0.5)
+    old = script.start(("step-down",), "leader")
+    script.sleep(script.rng.uniform(0, 0.3))
+    script.start(CUT, old)
+    script.stop(lagging)
+    script.converge()
+
+
+# ---- logs ------------------------------------------------------------------------------------------------------------
+
+
+@scenario(Sign.TAIL, Sign.FAILOVER)
+def uncommitted_tail(script: Script) -> None:
+    """A cut-off leader collects a long tail, and returns when its successor, which wrote less, has died."""
+    quiet = script.maybe(QUIET, "followers")
+    old = script.start(CUT, "leader")
+    load = script.maybe(LOAD, old, writers=WRITERS)
+    successor = script.on(ELECTED, CRASH + CUT, after=0.3)
+    others = script.maybe(("pause",), all_but(old, successor))  # so that the old leader stands first
+    script.stop(load, old)
+    script.sleep(script.rng.uniform(0.3, 1))
+    script.stop(others, quiet)
+    script.converge()
+
+
+@scenario(Sign.LEADERS_IN_A_ROW, Sign.TAIL)
+def leaders_in_a_row(script: Script) -> None:
+    """Two leaders take turns, each cut off before it has replicated all of its tail: Figure 8 of the Raft paper."""
+    trip = script.rng.uniform(0.06, 0.1)
+    if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
+        script.start(CRASH + CUT, several(script.minority - 1, "follower"))
+    _slow_links(script, trip)
+    leader = script.start(CUT, "leader")
+    for trips in (0, script.rng.uniform(2, 4), script.rng.uniform(3.5, 5), script.rng.uniform(4, 7)):
+        load = script.maybe(LOAD, leader, writers=WRITERS)
+        successor = script.on(ELECTED, CUT, after=trips * trip)
+        script.stop(load, leader)
+        leader = successor
+    script.sleep(2)
+
+
+@scenario(Sign.ABSENTEE_LED)
+def lagging_leader(script: Script) -> None:
+    """A follower falls behind, and has to lead as soon as it has caught up."""
+    lagging = script.start([*script.any_of("kill", "pause", "refuse"), *CUT, *CRASH], "follower")
+    _write(script, "leader", 0.4)
+    script.stop(lagging)
+    script.converge()
+    _make_leader(script, lagging)
+
+
+@scenario(Sign.TAIL, Sign.ABSENTEE_LED)
+def leads_again(script: Script) -> None:
+    """A leader replicates a tail to a minority, loses it, and leads again before the log has grown back."""
+    old = script.start(CUT, _leader_and(script.minority - 1, "follower"), "split")
+    _write(script, f"{old}.1", 0.8)
+    script.converge()
+    script.stop(old)
+    script.converge()
+    _make_leader(script, f"{old}.1")
+
+
+@scenario(Sign.SNAPSHOT)
+def snapshot(script: Script) -> None:
+    """A follower misses so many writes that it needs a snapshot, and then crashes or has to lead."""
+    writes = max(200, round(1.2 * script.context.snapshot_writes))
+    if writes > 20 * WRITES_PER_S:
+        raise Impossible(needs="a lower threshold for snapshots")
+    behind = script.start([*script.any_of("kill", "refuse"), *CRASH, *CUT], script.rng.choice(("follower", "leader")))
+    script.converge()
+    load = script.start(LOAD, "leader", writers=WRITERS, writes=writes)
+    script.sleep(seconds=1 + writes / WRITES_PER_S)
+    script.stop(load, behind)
+    if script.available(CRASH) and script.rng.random() < 0.5:
+        crash = script.on("snapshot", _hard_crash(script), of=behind, after=script.rng.choice((0, 0.01, 0.1)))
+        script.sleep(BRIEF)
+        script.stop(crash)
+    script.converge()
+    _make_leader(script, behind)
+
+
+# ---- disks and restarts ----------------------------------------------------------------------------------------------
+
+
+@scenario(Sign.HELD_SYNC)
+def power_cut_in_sync(script: Script) -> None:
+    """The power fails everywhere while syncs wait, and the servers with the slow disks return first."""
+    slow = script.rng.choice(("followers", "followers", "majority-with-leader"))
+    disks = script.start(("disk-slow",), slow, delay_ms=script.ms(script.rng.uniform(0.2, 0.4)))
+    script.maybe(LOAD, "leader", writers=WRITERS, writes=100)
+    script.sleep(script.rng.uniform(0.5, 0.8))
+    first = script.start(("power-cut",), disks)
+    script.start(("power-cut",), all_but(disks))
+    script.sleep(0.3)
+    script.stop(disks, first)
+    script.converge()
+
+
+@scenario(Sign.RECOVERING)
+def crash_in_recovery(script: Script) -> None:
+    """A server crashes again and again while it recovers, and at last its leader does."""
+    victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
+    script.converge()
+    script.maybe(LOAD, "leader", writers=WRITERS, writes=300)
+    script.sleep(0.3)
+    for target in (victim, victim, "leader"):
+        script.stop(crash)
+        script.sleep(seconds=log_uniform(script.rng, 30, 500 * script.context.settle_s) / 1000)
+        crash = script.start(_hard_crash(script), target)
+        script.sleep(BRIEF)
+    script.converge()
+
+
+# ---- faults that last ------------------------------------------------------------------------------------------------
+
+
+@scenario(Sign.FAULTS, lasts_long=True)
+def long_cut(script: Script) -> None:
+    """A silent cut lasts until TCP and the servers' retries have backed off, also in a fast run."""
+    targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
+    script.start(("partition",), targets, shape)
+    script.sleep(seconds=max(script.rng.uniform(*LONG_CUT_S), 3 * script.context.detect_s))
+
+
+@scenario(Sign.FAULTS, lasts_long=True)
+def gray_failure(script: Script) -> None:
+    """One server or link half works for longer than the bound, beside a healthy majority."""
+    gray = [template for template in templates.others() if _is_gray(template)]
+    if not (template := next(templates.pool(script.rng, gray, script.context.independent_kinds), None)):
+        raise Impossible(("partition",))
+    script.add(_drawn(script, template))
+    script.sleep(seconds=script.context.recovery_s)
+    script.converge()
+
+
+# ---- names, members and data -----------------------------------------------------------------------------------------
+
+
+@scenario(Sign.FAULTS, introduces=NAME_KINDS)
+def wrong_name(script: Script) -> None:
+    """A name is wrong, or a server has moved, just when its peers have to connect again."""
+    if not (faults := script.names.next()):
+        raise Impossible(NAME_KINDS)
+    for fault in faults:
+        script.add(templates.sized(fault, script.context.detect_s))
+
+
+@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+def member_change(script: Script) -> None:
+    """A server joins or leaves, and a fault strikes while that change is under way."""
+    if not (faults := script.members.next()):
+        raise Impossible(MEMBER_KINDS)
+    for fault in faults:
+        script.add(fault)
+
+
+@scenario(Sign.FAULTS, introduces=tuple(name for name, kind in KINDS.items() if kind.alone))
+def damaged_data(script: Script) -> None:
+    """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
+    if not (template := next(script.damaging, None)):
+        raise Impossible(SCENARIOS["damaged-data"].introduces)
+    script.add(_drawn(script, template, DETECTED * script.context.timeout_s))
+
+
+# ---- steps that scenarios share --------------------------------------------------------------------------------------
+
+
+def _make_leader(script: Script, server: str) -> None:
+    """Leaves a bare majority in which only this server has the latest writes, and does not know that they committed."""
+    behind = script.start(CUT + CRASH, several(script.minority, f"follower except {server}"), "split")
+    slow = _slow_links(script, script.rng.uniform(0.05, 0.1))
+    script.sleep(0.4)
+    script.start(CUT + CRASH, all_but(server, behind))
+    script.stop(behind)
+    script.sleep(1.5)
+    script.converge()
+    script.stop(slow)
+    script.converge()
+
+
+def _write(script: Script, targets: str, timeouts: float) -> None:
+    load = script.maybe(LOAD, targets, writers=WRITERS)
+    script.sleep(timeouts)
+    script.stop(load)
+
+
+def _slow_links(script: Script, timeouts: float) -> str:
+    """Stretches an election from milliseconds to a time in which a fault can strike."""
+    return script.maybe(DELAY, shape="shatter", delay_ms=script.ms(timeouts))
+
+
+def _hard_crash(script: Script) -> list[str]:
+    """Half of the time, the server also loses what it had not synced."""
+    return [*script.any_of("power-cut", "kill"), *CRASH]
+
+
+def _leader_and(count: int, target: str) -> str:
+    return ", ".join(["leader", *[target] * count])
+
+
+def _drawn(script: Script, template: FaultTemplate, for_s: float | None = None) -> Fault:
+    return templates.fault_of(script.rng, template, script.context.detect_s, for_s)
+
+
+def _any_event(script: Script, within_s: float) -> When:
+    rng = script.rng
+    after_ms = float(rng.choice((0, 0, log_uniform(rng, 1, 200))))
+    within_s = round(min(within_s, WHEN_BOUNDS["within_s"][1]), 3)
+    return When(rng.choice(script.context.events), rng.choice(("", "voter")), after_ms=after_ms, within_s=within_s)
+
+
+def _is_gray(template: FaultTemplate) -> bool:
+    effect = KINDS[template.kind].effect
+    is_partial_cut = effect == "drops" and template.shape != "isolate"
+    return template.targets in ONE_SERVER and (is_partial_cut or effect in ("degraded", "disk", "cpu"))

@@ -1,0 +1,225 @@
+"""The language in which scenarios are written (`nemesis.scenarios`).
+
+The model.  A scenario is a function that calls a `Script`: start a fault, sleep, wait, stop the fault.  Nothing happens
+to a server then.  The script only writes down the lines of a schedule, so whatever a scenario finds can be repeated,
+shrunk and packed like any other schedule.
+
+The rules:
+
+1.  Times count in *timeouts*: multiples of the time in which the cluster notices that its leader is gone.
+2.  A fault is aimed by role.  `start` returns a reference to the servers that it chose, for later targets.
+3.  A step names the kinds that would do, best first.  If the run has none of them, the scenario is `Impossible`.
+4.  A step that waits for an event holds up all later steps.  If the system does not report that event, the step strikes
+    at about the right time.
+5.  What is still in force stops at the end.
+
+Example: the leader is cut off until it is replaced, and then killed.
+
+    >>> script = Script(random.Random(1), Context(3, ("partition", "kill"), detect_s=2.0))
+    >>> old = script.start(CUT, "leader")
+    >>> script.converge()
+    >>> script.hit(CRASH, old, 0.5)
+    >>> [(fault.kind, fault.targets, fault.after) for fault in script.finish()]
+    [('partition', 'leader', ''), ('kill', '@s1', 'converged')]
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.nemesis import name_rounds, templates
+from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
+from onethrone.nemesis.kinds.dns import ANSWERS
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, When
+from onethrone.nemesis.member_rounds import MEMBER_KINDS, Changes, MemberRounds
+from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
+from onethrone.nemesis.schedule import with_scaled_params
+from onethrone.nemesis.targets import REPORTER
+
+CRASH = ("kill", "host-kill", "power-cut", "stop")
+CUT = ("refuse", "partition")
+"""A refusal is over the instant that it ends.  After a silent cut, TCP backs off, and then delivers what was lost."""
+DELAY, LOAD, QUIET = ("delay",), ("load",), ("cut-clients",)
+SUPPORTING = ("refuse", *LOAD, *QUIET)
+"""The kinds that scenarios use beside the default ones.  They set the scene, and are not drawn at random."""
+
+LOOKING, ELECTED = "looking", "elected"
+_WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
+"""About how many timeouts after the loss of a leader an event comes, and the target that is most likely its server."""
+
+GAP, DETECTED = 1 / 3, 1.2
+"""The least calm between two scenarios, and the time by which a failure is surely noticed, in timeouts."""
+EVENT_WITHIN = 3
+"""How many timeouts an event may take, beside the start of a server."""
+TIMEOUT_MIN_S = 0.4
+"""The least length of a timeout in a script.  Hosts apply faults no faster when a system's timeouts are divided."""
+STEP_S = 0.002
+"""Seconds between two steps that follow each other at once, which keep them in order."""
+SETTLE_S = 2.0
+
+
+class Context(NamedTuple):
+    """What a storm knows of its cluster.  Times are in seconds.
+
+    Attributes:
+        servers: The number of voters.
+        kinds: The kinds of fault to draw from.
+        supporting: Further kinds that scenarios may name.
+        events: The events that the system reports.
+        detect_s: How long the cluster takes to notice that its leader is gone.
+        settle_s: About how long it takes to converge after servers were started.
+        recovery_s: How long an outage has to last to prove that a bound was missed.
+        snapshot_writes: How many writes a follower has to miss to need a snapshot; 0 if unknown.
+        answers: The wrong answers to lookups for which the run has time.
+        changes: Which changes of members are possible.
+    """
+
+    servers: int
+    kinds: Collection[str]
+    supporting: Collection[str] = ()
+    events: Sequence[str] = ()
+    detect_s: float = templates.TEMPLATE_DETECT_S
+    settle_s: float = SETTLE_S
+    recovery_s: float = 12.0
+    snapshot_writes: int = 0
+    answers: Collection[str] = ANSWERS
+    changes: Changes = Changes()
+
+    @property
+    def timeout_s(self) -> float:
+        """The unit of a script's times."""
+        return max(TIMEOUT_MIN_S, self.detect_s)
+
+    @property
+    def independent_kinds(self) -> list[str]:
+        """The kinds that need no other fault beside them, and so can be drawn at random."""
+        return [kind for kind in self.kinds if kind not in NAME_KINDS + MEMBER_KINDS]
+
+
+class Impossible(Exception):
+    """A scenario cannot be drawn.  Any one of the `kinds` would make it possible; or else what `needs` says."""
+
+    def __init__(self, kinds: Sequence[str] = (), needs: str = "") -> None:
+        super().__init__(needs or " or ".join(kinds))
+        self.kinds = kinds
+
+
+class Script:
+    """Writes down the scenarios of one storm, one after another.
+
+    Args:
+        rng: The source of all choices.
+        context: The cluster.
+        swarm: The kinds of the faults that hit anybody at random.  Default: all.
+    """
+
+    def __init__(self, rng: random.Random, context: Context, swarm: Collection[str] = ()) -> None:
+        self.rng, self.context = rng, context
+        self.minority = (context.servers - 1) // 2
+        kinds, detect_s = context.independent_kinds, context.detect_s
+        self.deposing = templates.pool(rng, templates.deposing(), kinds)
+        self.others = templates.pool(rng, templates.others(), swarm or kinds)
+        self.separating = templates.pool(rng, templates.permanent(), kinds)
+        self.damaging = templates.pool(rng, templates.alone(), kinds)
+        self.members = MemberRounds(rng, context.kinds, context.servers, context.changes, detect_s)
+        self.names = NameRounds(
+            rng, name_rounds.SERVERS, lambda kind, _: kind in context.kinds, detect_s, context.settle_s, context.answers
+        )
+        self._ids = (f"s{number}" for number in itertools.count(1))
+        self.begin()
+
+    def begin(self) -> None:
+        """Begins a scenario, at time 0."""
+        self._faults: dict[str, Fault] = {}
+        self._now_s, self._condition = 0.0, ""
+
+    def finish(self) -> list[Fault]:
+        """Ends a scenario, and returns its faults."""
+        self.stop(*self._faults)
+        return sorted(self._faults.values(), key=lambda fault: fault.at_s)
+
+    def available(self, kinds: Iterable[str]) -> list[str]:
+        """Those of these kinds that the run has."""
+        return [kind for kind in kinds if kind in self.context.kinds or kind in self.context.supporting]
+
+    def any_of(self, *kinds: str) -> list[str]:
+        """These kinds in a random order, for a step that prefers none of them."""
+        return self.rng.sample(kinds, len(kinds))
+
+    def ms(self, timeouts: float) -> int:
+        """A parameter in milliseconds.  It follows the system's real timeout, however short that is."""
+        return round(1000 * timeouts * self.context.detect_s)
+
+    def start(self, kinds: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
+        """Starts a fault of the first available kind, and returns its reference.  Raises Impossible."""
+        if not (available := self.available(kinds)):
+            raise Impossible(kinds)
+        kind = KINDS[available[0]]
+        fault = Fault("", kind.name, 0.0, None, targets, shape if kind.shaped else "", params)
+        return self.add(with_scaled_params(fault, 1))  # keeps its times within their ranges
+
+    def maybe(self, kinds: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
+        """Like `start`, for a fault that the scenario can do without.  Returns "" if the run lacks it."""
+        return self.start(kinds, targets, shape, **params) if self.available(kinds) else ""
+
+    def on(self, event: str, kinds: Sequence[str], shape: str = "isolate", *, of: str = "", after: float = 0) -> str:
+        """Waits for an event `of` these servers, and hits its server `after` so many timeouts, like `start`."""
+        if event not in self.context.events:
+            usually, likely = _WITHOUT_EVENT.get(event, (self.rng.random(), "follower"))
+            self.sleep(usually + after)
+            return self.start(kinds, of or likely, shape)
+        within_s = min(WHEN_BOUNDS["within_s"][1], EVENT_WITHIN * self.context.timeout_s + self.context.settle_s)
+        after_ms = float(min(WHEN_BOUNDS["after_ms"][1], self.ms(after)))
+        when = When(event, of, after_ms=after_ms, within_s=round(within_s, 3), blocks=True)
+        reference = self.start(kinds, REPORTER, shape)
+        self._faults[reference] = replace(self._faults[reference], when=when)
+        return reference
+
+    def hit(self, kinds: Sequence[str], targets: str, timeouts: float, shape: str = "isolate", **params: Any) -> None:
+        """Starts a fault, sleeps, and stops it."""
+        fault = self.start(kinds, targets, shape, **params)
+        self.sleep(timeouts)
+        self.stop(fault)
+
+    def add(self, fault: Fault) -> str:
+        """Adds a fault whose `at_s` counts from now, and returns its reference.  With a length, it stops by itself."""
+        name, at_s = fault.id or next(self._ids), round(self._now_s + fault.at_s, 3)
+        self._faults[f"@{name}"] = replace(fault, id=name, at_s=at_s, after=self._step())
+        return f"@{name}"
+
+    def stop(self, *references: str) -> None:
+        """Stops these faults, if they are in force."""
+        for reference in filter(None, references):
+            if (fault := self._faults[reference]).for_s is None:
+                for_s = round(self._now_s - fault.at_s, 3)
+                self._faults[reference] = replace(fault, for_s=for_s, until=self._step())
+
+    def sleep(self, timeouts: float = 0.0, *, seconds: float = 0.0) -> None:
+        """Lets time pass.  `seconds` are for what does not scale with a system's timeouts."""
+        self._now_s += timeouts * self.context.timeout_s + seconds
+
+    def converge(self) -> None:
+        """The next step waits until a healthy majority has a leader and takes writes, or the bound has passed."""
+        self.sleep(GAP)
+        self._condition = CONVERGED
+
+    def _step(self) -> str:
+        """Moves past a step, and returns its condition."""
+        condition, self._condition = self._condition, ""
+        self._now_s += STEP_S
+        return condition
+
+
+def several(count: int, target: str) -> str:
+    """The targets for this many different servers of a role."""
+    return ", ".join([target] * count)
+
+
+def all_but(*references: str) -> str:
+    """The targets for every server that none of these faults chose."""
+    return f"all except {' and '.join(filter(None, references))}"

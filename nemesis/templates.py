@@ -1,0 +1,66 @@
+"""The templates of all kinds of fault (`nemesis.kinds`), and how a storm draws faults from them."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterator, Sequence
+from typing import TypeVar
+
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.kinds.interface import Fault, FaultTemplate
+from onethrone.nemesis.schedule import with_scaled_params
+
+T = TypeVar("T")
+
+TEMPLATE_DETECT_S = 1.5
+"""The timeout for which kinds draw their parameters."""
+SHAPES_OF_ONE = ("isolate", "deaf", "mute")
+"""The shapes that concern only their targets, and so suit whichever server reports an event."""
+
+
+def deposing() -> list[FaultTemplate]:
+    """Those that surely depose the leader, if they last longer than `detect_s`."""
+    return [template for kind in KINDS.values() for template in kind.deposing]
+
+
+def others() -> list[FaultTemplate]:
+    """Those that may hit anybody."""
+    return [template for kind in KINDS.values() for template in kind.others]
+
+
+def permanent() -> list[FaultTemplate]:
+    """Those that separate a server so cleanly that the majority without it is healthy."""
+    return [template for kind in KINDS.values() for template in kind.permanent]
+
+
+def alone() -> list[FaultTemplate]:
+    """Those that damage a server permanently."""
+    return [template for kind in KINDS.values() for template in kind.alone]
+
+
+def fault_of(rng: random.Random, template: FaultTemplate, timeout_s: float, for_s: float | None = None) -> Fault:
+    """A fault at time 0, with its parameters in milliseconds scaled to a system that has this timeout."""
+    params = KINDS[template.kind].draw(rng, template.variant)
+    fault = Fault("", template.kind, 0.0, for_s and round(for_s, 3), template.targets, template.shape, params)
+    return sized(fault, timeout_s)
+
+
+def sized(fault: Fault, timeout_s: float) -> Fault:
+    """A drawn fault, with its parameters in milliseconds scaled to a system that has this timeout.
+
+    >>> sized(Fault("f1", "reorder", 0, params={"percent": 5, "delay_ms": 100}), 15).params
+    {'percent': 5, 'delay_ms': 1000}
+    """
+    return with_scaled_params(fault, timeout_s / TEMPLATE_DETECT_S)
+
+
+def shuffles(rng: random.Random, items: Sequence[T]) -> Iterator[T]:
+    """The items without end, each once before any comes twice.  Nothing if there are none."""
+    while items:
+        yield from rng.sample(items, len(items))
+
+
+def pool(rng: random.Random, templates: Sequence[FaultTemplate], kinds: Collection[str]) -> Iterator[FaultTemplate]:
+    """The templates of these kinds without end.  The kinds take turns, and so do the templates of each."""
+    by_kind = ([template for template in templates if template.kind == kind] for kind in kinds)
+    return map(next, shuffles(rng, [shuffles(rng, own) for own in by_kind if own]))
