@@ -56,6 +56,8 @@ WRITES_PER_S = 500
 """About how many writes a second such a burst commits."""
 BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
+REACTION_S = 0.15
+"""About how long a cut takes to follow its event on a busy machine."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_CUT_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
@@ -163,7 +165,7 @@ def failover(script: Script) -> None:
 @scenario(Sign.RESTART_IN_ELECTION)
 def restart_in_election(script: Script) -> None:
     """Servers restart just after they have voted, and meet a rival that has not heard of that term."""
-    _slow_links(script, 0.05)
+    _slow_links(script, _trip(script))
     rivals = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(rivals), BRIEF)
     winner = script.on(ELECTED, CUT + CRASH)
@@ -213,11 +215,11 @@ def slow_election(script: Script) -> None:
 def late_votes(script: Script) -> None:
     """The votes for a candidate are held up until the others have elected somebody else."""
     script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
-    script.start(DELAY, shape="shatter", delay_ms=script.ms(0.1))
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
     script.sleep(0.3)
     old = script.start(CRASH, "leader")
     candidate = script.on(LOOKING, ("hold",), "deaf")
-    script.sleep(0.15)
+    script.sleep(0.2)
     script.start(("partition",), candidate, "mute")
     script.stop(old)
     script.sleep(script.rng.uniform(0.8, 1.1))
@@ -257,7 +259,7 @@ def uncommitted_tail(script: Script) -> None:
 @scenario(Sign.LEADERS_IN_A_ROW, Sign.TAIL)
 def leaders_in_a_row(script: Script) -> None:
     """Two leaders take turns, each cut off before it has replicated all of its tail: Figure 8 of the Raft paper."""
-    trip = script.rng.uniform(0.06, 0.1)
+    trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
         script.start(CRASH + CUT, several(script.minority - 1, "follower"))
     _slow_links(script, trip)
@@ -413,6 +415,11 @@ def _write(script: Script, targets: str, timeouts: float) -> None:
     load = script.maybe(LOAD, targets, writers=WRITERS)
     script.sleep(timeouts)
     script.stop(load)
+
+
+def _trip(script: Script) -> float:
+    """A delay in timeouts: longer than a cut takes to follow its event, if elections can still succeed with that."""
+    return min(0.17, max(script.rng.uniform(0.06, 0.1), REACTION_S / script.context.detect_s))
 
 
 def _slow_links(script: Script, timeouts: float) -> str:

@@ -258,6 +258,14 @@ class NemesisScheduler:
         """Whether this fault has to wait for another one's procedure."""
         return fault_id in self._turns[1:]
 
+    def unanswered(self) -> set[str]:
+        """The faults with effects whose start or stop is under way."""
+        return {
+            fault_id
+            for fault_id, active in self._active.items()
+            if (active.stop_pending or not active.in_force) and active.resolved.kind.effect != "-"
+        }
+
     def is_armed(self, fault_id: str) -> bool:
         """Whether this fault still waits for its event."""
         return fault_id in self._armed

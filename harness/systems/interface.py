@@ -220,7 +220,7 @@ class ServerPort:
     peers: bool = True
 
 
-RUN_S = 60.0
+RUN_S = 120.0
 """Default length of a run, in seconds."""
 BOOT_BOUND_S = 15.0
 """Default bound, in seconds, on the time from a server's start to its first `StateReport`."""

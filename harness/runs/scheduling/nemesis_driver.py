@@ -72,6 +72,8 @@ POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 EVENT_POLL_S = 0.005
 """The same for an event, which the next step has to follow closely."""
+AT_ONCE_S, ANSWER_WAIT_S = 0.02, 0.5
+"""Steps of a scenario that are this close are sent together.  The next one waits this long for their answers."""
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
@@ -126,6 +128,8 @@ class NemesisDriver:
         """By server that a fault has released: from when its reports count again, by `time.monotonic`."""
         self._overdue: set[str] = set()
         """The servers that did not rejoin in time."""
+        self._slow: set[str] = set()
+        """The faults whose answers were waited for in vain, such as a graceful stop."""
         self._addresses = addresses
         self._settle_s = settle_s
         self._recorder = recorder
@@ -173,6 +177,26 @@ class NemesisDriver:
             else:
                 self._on_due(pool, entry)
                 cursor.advance()
+                lost_s = self._await_answers(entry, cursor.next)
+                started += lost_s
+                cursor.shorten(lost_s)
+
+    def _await_answers(self, last: TimelineEntry, following: TimelineEntry | None) -> float:
+        """Makes a scenario's sleep count from when its steps took effect; returns the delay in seconds.
+
+        A busy host needs as long for a step as a fast run does for an election, and the steps would lose their order.
+        """
+        if not (last.fault and last.fault.scenario and following and following.at_s - last.at_s > AT_ONCE_S):
+            return 0.0
+        with self._lock:
+            awaited = self._scheduler.unanswered() - self._slow
+        deadline = time.monotonic() + ANSWER_WAIT_S
+        waited_s = self._wait_while(
+            lambda: time.monotonic() < deadline and bool(awaited & self._scheduler.unanswered()), EVENT_POLL_S
+        )
+        with self._lock:
+            self._slow = self._scheduler.unanswered()
+        return waited_s
 
     def _undo_all(self, pool: ThreadPoolExecutor) -> None:
         self._finished.set()
