@@ -9,7 +9,7 @@ The rules:
 
 1.  A change is undecided from its `invoke` on.  Its `ok` does not decide it: other voters may not know it yet.
 2.  It is decided when every running voter of the new configuration has listed it since, and those are a majority.
-    Nobody waits for a server whose removal the system has accepted.
+    A server whose removal the system has accepted does not count: it may be gone before it has listed anything.
 3.  A list without it decides nothing, since it may still commit.  So a list that the host's earlier role explains as
     well counts only after the change's `ok`.
 4.  A change that the system refused (`fail`) did not happen.
@@ -172,9 +172,9 @@ class Membership:
 
     def _is_decided(self, entry: _Undecided, running: Collection[str]) -> bool:
         listing, (voters, sure) = self._listing(entry), self._voters_after(entry)
-        if len(sure & listing) <= len(voters - listing):  # the configuration with all who do not, and few who do
-            return False
-        return all(host not in running or self.removal(host) is not None for host in voters - listing)
+        silent = {host for host in voters - listing if self.removal(host) is None}
+        # The worst configuration has all who do not list it, and few who do.
+        return len(sure & listing) > len(silent) and silent.isdisjoint(running)
 
     def _listing(self, entry: _Undecided) -> set[str]:
         return {

@@ -381,6 +381,8 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         stores = [server for server in view.servers if server not in view.candidates]
+        if KINDS[fault.kind].changes_members:
+            return _resolve_change(fault, targets.Targets(hosts, reason), view, rng)
         if name := KINDS[fault.kind].target_param:
             others = _others(fault.params[name], view, rng) if name in fault.params else stores or view.servers
             if hosts and not others:
@@ -397,6 +399,17 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
         within = hosts if names_both_ends else _within_shape(fault.shape, view, hosts)
         links = grudges.links(fault.shape, within, hosts, rng)
     return ResolvedFault(fault, tuple(server for server in view.hosts if server in links), hosts, reason, links)
+
+
+def _resolve_change(fault: Fault, chosen: targets.Targets, view: ClusterView, rng: random.Random) -> ResolvedFault:
+    """The parameter that says which server is asked becomes that server's host."""
+    kind = KINDS[fault.kind]
+    if target := fault.params.get(kind.target_param):
+        if not (asked := _others(target, view, rng)):
+            return ResolvedFault(fault, (), (), f"{kind.target_param} = {target}")
+        fault = msgspec.structs.replace(fault, params=fault.params | {kind.target_param: asked[0]})
+    hosts, _ = kind.aim(fault.params, chosen.hosts, view, rng)
+    return ResolvedFault(fault, hosts, hosts, chosen.reason)
 
 
 def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]:

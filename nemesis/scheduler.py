@@ -30,8 +30,8 @@ simulated world, and both write the same history.  The rules:
 A fault may have one more step between the two, a `change` (`Kind.change`).  It is tried once, and the stop waits for
 its answers.
 
-The start of a fault that changes the members is a whole procedure (`nemesis.kinds.members`).  One that is due while
-another runs waits for its turn (`AwaitTurn`), and is resolved only then.  Without a length, it stops as soon as its
+The start of a fault that changes the members is a whole procedure (`nemesis.kinds.members`).  One that cannot overlap
+those before it waits for its turn (`AwaitTurn`), and is resolved only then.  Without a length, it stops as soon as its
 procedure is over.
 
 A server that two faults hold is released when the last of them is over; the hosts ensure that.
@@ -67,12 +67,14 @@ Example: the only host of a kill answers, and the fault is in force:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import takewhile
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
 from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.members import overlaps
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
@@ -221,8 +223,8 @@ class NemesisScheduler:
         self._aimed: dict[str, tuple[str, ...]] = {}
         """By fault that has started: its targets, for the faults that refer to it."""
         self._armed: dict[str, Arm] = {}
-        self._turns: list[str] = []
-        """The faults that change the members, and whose procedures are not over.  The first has its turn."""
+        self._changes: dict[str, Fault] = {}
+        """The faults that change the members, and whose procedures are not over, oldest first."""
         self._stop_due: set[str] = set()
         """The faults whose stop was due; one that is still armed then must not begin to last."""
         self._undo_failures: dict[str, list[UndoFailure]] = {}
@@ -247,7 +249,12 @@ class NemesisScheduler:
     @property
     def changes_members(self) -> bool:
         """Whether a procedure runs, or waits for its turn."""
-        return bool(self._turns)
+        return bool(self._changes)
+
+    @property
+    def only_changes_members(self) -> bool:
+        """Whether a procedure runs or waits, and no other fault may keep it from succeeding."""
+        return self.changes_members and all(active.resolved.kind.changes_members for active in self._active.values())
 
     @property
     def has_overdue_trigger(self) -> bool:
@@ -256,7 +263,9 @@ class NemesisScheduler:
 
     def is_waiting(self, fault_id: str) -> bool:
         """Whether this fault has to wait for another one's procedure."""
-        return fault_id in self._turns[1:]
+        changes = list(self._changes.values())
+        running = list(takewhile(overlaps, changes)) or changes[:1]
+        return any(fault.id == fault_id for fault in changes[len(running) :])
 
     def unanswered(self) -> set[str]:
         """The faults with effects whose start or stop is under way."""
@@ -431,16 +440,17 @@ class NemesisScheduler:
         return [invoke, self._start_op("info", active, error), *self._undo(active)]
 
     def _start(self, fault: Fault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
-        if KINDS[fault.kind].changes_members and fault.id not in self._turns:
-            self._turns.append(fault.id)
-        if self.is_waiting(fault.id):
-            return [AwaitTurn(fault, event)]
         seen = view if event is None else msgspec.structs.replace(view, reporter=event[0])
+        if KINDS[fault.kind].changes_members:
+            self._changes[fault.id] = fault
+            if self.is_waiting(fault.id):
+                return [AwaitTurn(fault, event)]
+            leaving = {host for other in self._changes for host in self._aimed.get(other, ())}
+            seen = msgspec.structs.replace(seen, broken=seen.broken | leaving)
         return self._begin(resolve(fault, seen, self._schedule.seed), view, event)
 
     def _end_turn(self, fault: Fault) -> None:
-        if fault.id in self._turns:
-            self._turns.remove(fault.id)
+        self._changes.pop(fault.id, None)
 
     def _begin(self, resolved: ResolvedFault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
         refused = self._admit(resolved, view)

@@ -62,7 +62,7 @@ _UNITS_S = {"_ms": 0.001, "_s": 1}
 Services = Mapping[str, str]
 """The host of each member of a Compose file, by its name."""
 NO_SERVICES: Services = {}
-_TARGET_KEYS = ("target", "targets", "names")
+_TARGET_KEYS = ("target", "targets", "names", "via")
 
 
 def file_of(path: Path, option: Text = "") -> Path:

@@ -9,12 +9,14 @@ The model.  A system offers single steps (`harness.systems.members`), and a proc
 Each step is an op `reconfigure`.  The rules:
 
 1.  Its `invoke` is recorded before a joining server starts, and before any server is asked.
-2.  The leader is asked, or the voters in turn if none comes.  The step is repeated until its deadline.
+2.  The leader is asked, or the voters in turn if none comes.  The step is repeated until its deadline.  Only a
+    procedure's first try goes to its `via`: a change that a deposed leader has dropped would stay undecided for ever.
 3.  It is `ok` when a majority of the voters lists it (`harness.runs.member_polls`).  One server's list would not do:
     a deposed leader may list a change that never commits.
 4.  It is `fail` if every try was certainly refused, and otherwise `info`.  Either ends the procedure.  Nothing is
     undone, and a server that may be a member is left running.
 5.  Other faults may keep a step from succeeding, so time under them counts less towards its deadline (`UNDER_FAULTS`).
+6.  Removals may overlap.  One begins only if enough voters are left when all that may still commit have done so.
 
 Example: etcd replaces n2 with n4 in three steps, `f1.1` remove n2, `f1.2` add-learner n4 and `f1.3` promote n4.
 """
@@ -43,7 +45,7 @@ from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.members import MemberChange, Reconfiguration
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis.kinds.interface import Request
-from onethrone.nemesis.kinds.members import PROCEDURE, RETURNS, STOPPED
+from onethrone.nemesis.kinds.members import MIN_VOTERS, PROCEDURE, RETURNS, STOPPED, VIA
 
 POLL_S, RETRY_S = 0.05, 0.5
 """Seconds between two looks at the servers' lists, and after a try that was not accepted."""
@@ -79,6 +81,8 @@ class _Procedure:
     removed: str
     deadline_s: float
     """For each request to an injector."""
+    via: str = ""
+    """The server that gets the next try, whoever leads."""
     steps: list[str] = field(default_factory=list)
     """The actions that took effect."""
     has_acted: bool = False
@@ -88,7 +92,6 @@ class _Procedure:
 @dataclass
 class _Step:
     change: Reconfigure
-    before: Members
     is_accepted: bool = False
     may_have_happened: bool = False
     error: str = "no server could be asked"
@@ -109,7 +112,8 @@ class MemberChanges:
         self._deployment = deployment
         self._monitor = monitor
         self._polls = MemberPolls(hosts, self._list, monitor)
-        self._turn = threading.Lock()
+        self._leaving: dict[str, str] = {}
+        """By procedure that runs, the host that it removes.  The monitor's lock guards it."""
         self._confirmed: set[str] = set()
         """The steps that were `ok`."""
         self._away: dict[str, str] = {}
@@ -141,23 +145,27 @@ class MemberChanges:
     def _run(self, host: str, request: Request, deadline_s: float) -> Answer:
         join, removed = request.get("join", self._rules.joins_as[0]), request.get("removed", STOPPED)
         procedure = _Procedure(request["fault"], request["leaves"], request["joins"], join, removed, deadline_s)
-        with self._turn:
-            began_ns, error = time.monotonic_ns(), ""
-            try:
-                self._follow(procedure)
-            except _Abandoned as abandoned:
-                error = str(abandoned)
-            except HostError as failure:
-                error, procedure.has_acted = f"{failure.host}: {failure.message}", True
-            members = self._members()
-        evidence: dict[str, Any] = {"steps": procedure.steps, "voters": list(members.voters)}
+        procedure.via = request.get(VIA, "")
+        began_ns, error = time.monotonic_ns(), ""
+        try:
+            with self._monitor.lock:
+                self._check(procedure, request.get(MIN_VOTERS, 0))
+                self._leaving[procedure.fault] = procedure.leaves
+            self._follow(procedure)
+        except _Abandoned as abandoned:
+            error = str(abandoned)
+        except HostError as failure:
+            error, procedure.has_acted = f"{failure.host}: {failure.message}", True
+        finally:
+            with self._monitor.lock:
+                self._leaving.pop(procedure.fault, None)
+        evidence: dict[str, Any] = {"steps": procedure.steps, "voters": list(self._members().voters)}
         unknown = bool(error) and procedure.has_acted
         return Answer(not error, evidence, error, unknown, began_ns, time.monotonic_ns(), host=host)
 
     def _follow(self, procedure: _Procedure) -> None:
         leaves, joins = procedure.leaves, procedure.joins
         removes_first = leaves == joins or self._rules.replacement == "remove-first"
-        self._check(procedure)
         if procedure.removed == RETURNS:
             self._away[procedure.fault], procedure.has_acted = leaves, True
             self._request(procedure, leaves, do="kill", how="stop")
@@ -168,12 +176,18 @@ class MemberChanges:
         if leaves and not removes_first:
             self._remove(procedure)
 
-    def _check(self, procedure: _Procedure) -> None:
+    def _check(self, procedure: _Procedure, min_voters: int) -> None:
         leaves, joins, members = procedure.leaves, procedure.joins, self._members()
         if leaves and not self._monitor.members.is_member(leaves):
             raise _Abandoned(f"{leaves} is not a member")
-        if members.voters == (leaves,):
+        if leaves and leaves in self._leaving.values():
+            raise _Abandoned(f"{leaves} is being removed already")
+        staying = {host for host in members.voters if not self._monitor.members.may_be_removed(host)}
+        staying -= {leaves, *self._leaving.values()}
+        if leaves and not staying:
             raise _Abandoned(f"{leaves} is the last voter")
+        if len(staying) + bool(joins) < min_voters:
+            raise _Abandoned(f"fewer than {min_voters} voters might be left")
         if joins != leaves and self._monitor.members.is_member(joins):
             raise _Abandoned(f"{joins} {'may be' if role_in(members, joins) == NONE else 'is'} a member already")
         if joins and not self._rules.same_host and joins not in self._monitor.view().spares:
@@ -224,7 +238,7 @@ class MemberChanges:
     ) -> None:
         """`start` starts the server that joins, the first time that it is called.  Raises _Abandoned and HostError."""
         name = f"{procedure.fault}.{len(procedure.steps) + 1}"
-        step = _Step(Reconfigure(name, action, host, procedure.fault, empty=start is not None), self._members())
+        step = _Step(Reconfigure(name, action, host, procedure.fault, empty=start is not None))
         self._polls.on_invoke(lambda: self._monitor.note_change("invoke", step.change))
         self._monitor.log(f"{name} {host} is being {_DONE[action]}")
         outcome: Literal["ok", "fail", "info"] = "info"
@@ -253,7 +267,8 @@ class MemberChanges:
                 start()
             if is_committed:
                 return True
-            if time.monotonic() >= next_try and (via := self._via(step, next(tries))):
+            if time.monotonic() >= next_try and (via := procedure.via or self._via(step, next(tries))):
+                procedure.via = ""
                 is_accepted = self._try(procedure, step, via)
                 next_try = time.monotonic() + (ELECTIONS * self._timing.detect_s if is_accepted else RETRY_S)
         return False
@@ -261,15 +276,17 @@ class MemberChanges:
     def _try(self, procedure: _Procedure, step: _Step, via: str) -> bool:
         """Returns whether the server has accepted the step."""
         change = step.change = replace(step.change, via=via)
-        if change.action == "remove" and change.host == self._monitor.leader() and not self._rules.removes_leader:
+        removes_leader = change.action == "remove" and change.host == via == self._monitor.leader()
+        if removes_leader and not self._rules.removes_leader:
             step.error = f"{change.host} has not stepped down"
             self._deployment.faults.send_all(
                 {change.host: Request(do="step-down", fault=procedure.fault)}, procedure.deadline_s
             )
             return False
+        request = MemberChange(change.action, change.host, self._members_before(procedure))
         try:
             with self._deployment.access(via, max(CHANGE_MIN_S, ELECTIONS * self._timing.detect_s)) as server:
-                self._interface(via).change(server, MemberChange(change.action, change.host, step.before))
+                self._interface(via).change(server, request)
         except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
             step.may_have_happened |= not isinstance(error, OperationFailed)
             problem = printable(str(error)) or type(error).__name__
@@ -285,7 +302,7 @@ class MemberChanges:
 
     def _via(self, step: _Step, number: int) -> str:
         """The server to ask in the try with this number; empty if none is worth asking yet."""
-        voters = [host for host in step.before.voters if self._monitor.processes.all_running([host])]
+        voters = [host for host in self._members().voters if self._monitor.processes.all_running([host])]
         voters = [host for host in voters if not self._monitor.processes.is_paused(host)]
         if (leader := self._monitor.leader()) in voters:
             step.led_at = time.monotonic()
@@ -301,10 +318,21 @@ class MemberChanges:
 
     def _is_committed(self, step: _Step, listing: set[str]) -> bool:
         """Whether these servers are a majority of the voters after the step.  A server that joins does not count."""
-        voters = set(step.before.voters) - {step.change.host}
+        voters = set(self._members().voters) - {step.change.host}
+        voters -= {host for host in voters - listing if self._has_left(host, voters & listing)}
         with self._monitor.lock:
             is_decided = not self._monitor.members.membership.is_undecided(step.change)
         return is_decided or 2 * len(voters & listing) > len(voters)
+
+    def _has_left(self, host: str, witnesses: set[str]) -> bool:
+        """Whether another removal has taken this voter away before it could list a step.
+
+        One that still answers does count: it may be part of a majority that knows of neither removal.
+        """
+        lists = self._polls.lists()
+        is_silent = host in self._polls.problems or not self._monitor.processes.all_running([host])
+        is_unlisted = all(witness in lists and role_in(lists[witness], host) == NONE for witness in witnesses)
+        return is_silent and is_unlisted and self._monitor.members.may_be_removed(host)
 
     def _until_deadline(self) -> Iterator[None]:
         """Yields at once, and then every POLL_S until a step's deadline."""
@@ -323,6 +351,14 @@ class MemberChanges:
             roles, undecided = dict(self._monitor.members.membership.roles), self._monitor.members.membership.undecided
         roles |= {change.host: ROLE_AFTER[change.action] for change in undecided if change.change in self._confirmed}
         return Membership(roles).members
+
+    def _members_before(self, procedure: _Procedure) -> Members:
+        """Without those that earlier procedures are removing: a request that lists all members would add them again."""
+        with self._monitor.lock:
+            gone = list(self._leaving.values())[: list(self._leaving).index(procedure.fault)]
+        members = self._members()
+        voters, learners = ([host for host in own if host not in gone] for own in (members.voters, members.learners))
+        return Members(tuple(voters), tuple(learners))
 
     @functools.cached_property
     def _rules(self) -> Reconfiguration:

@@ -87,7 +87,7 @@ class Reconfiguration:
             Any exception counts as no answer.
         change: Asks that server for a step, and returns once the system has accepted it.  Raises `OperationFailed` if
             the step has certainly not happened and never will.  Any other exception leaves the outcome unknown.  The
-            harness asks the leader if it knows one, and may repeat a step.
+            harness asks the leader if it knows one, and may repeat a step.  Removals may be asked for at the same time.
         joins_as: The roles in which a server can join.  The first is that of the system's documented procedure.
         starts_first: Whether a server that joins is started before the step that adds it, rather than after.
         replacement: The documented order of a replacement: `add-first` or `remove-first`.

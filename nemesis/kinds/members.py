@@ -6,7 +6,8 @@ through the system's own interface (`harness.runs.member_changes`).  The rules:
 1.  A change is never undone.  So a fault needs no length, and leaves no server broken.
 2.  It has no effect, unless its server is stopped before it is removed (`removed = "returns"`).  That server is down
     until the fault ends, and then starts with its old data.
-3.  Procedures run one at a time.  A fault that is due meanwhile waits for its turn, and chooses its server then.
+3.  Removals overlap: it is up to the system to put them in order.  Any other procedure runs alone (`overlaps`).  A
+    fault that has to wait for its turn chooses its server then.
 4.  A replacement has two hosts: the one that leaves (`@f1.1`), and the one that joins (`@f1.2`).
 
 Example: a spare host replaces the leader, which is left running.
@@ -40,7 +41,7 @@ PROCEDURE = "procedure"
 """The `by` of their requests, which no injector gets."""
 STOPPED, RUNNING, RETURNS = "stopped", "running", "returns"
 SAME = "same"
-MIN_VOTERS = "min_voters"
+MIN_VOTERS, VIA = "min_voters", "via"
 
 _JOIN = Param(
     "a learner is promoted as soon as the system allows; by default as the system documents it",
@@ -54,6 +55,7 @@ _REMOVED = Param(
     optional=True,
 )
 _MIN_VOTERS = Param("the fault is skipped if it would leave fewer voters", 1, 99, optional=True, whole=True)
+_VIA = Param("the server that is asked first, such as @f1; by default the leader", target=True, optional=True)
 
 
 class MemberKind(Kind):
@@ -85,6 +87,9 @@ class MemberKind(Kind):
         terms = target_lists.parse(fault.targets)
         if len(terms) > 1 or not target_lists.one_each(terms):
             raise FaultError("targets", f"{self.name} changes one server, and {fault.targets!r} means several")
+        asked = target_lists.parse(fault.params.get(VIA, "leader"))
+        if len(asked) > 1 or not target_lists.one_each(asked):
+            raise FaultError(f"params.{VIA}", f"one server is asked, and {fault.params[VIA]!r} means several")
         if self.removes and terms and terms[0].name in (SPARE, REMOVED):
             raise FaultError("targets", f"a {terms[0].name} server is not a member; try leader or follower")
         if fault.params.get("removed") == RETURNS and fault.for_s is None:
@@ -131,7 +136,7 @@ class AddMember(MemberKind):
     synonyms = ("join", "add-node", "add-server", "scale-up")
     doc = "A server with empty data joins the cluster, on a spare host or on that of a removed server."
     adds = True
-    params = {"join": _JOIN}
+    params = {"join": _JOIN, VIA: _VIA}
     usual_targets = SPARE
     others = (FaultTemplate(name, SPARE),)
 
@@ -151,7 +156,7 @@ class RemoveMember(MemberKind):
     synonyms = ("leave", "remove-node", "remove-server", "scale-down", "decommission")
     doc = "The server is removed from the cluster. It is then stopped, is left running, or comes back later."
     removes = True
-    params = {"removed": _REMOVED, MIN_VOTERS: _MIN_VOTERS}
+    params = {"removed": _REMOVED, MIN_VOTERS: _MIN_VOTERS, VIA: _VIA}
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
 
@@ -167,6 +172,7 @@ class ReplaceMember(MemberKind):
         "removed": _REMOVED,
         "onto": Param("the host of the new server; by default a spare one", choices=(SPARE, SAME), optional=True),
         MIN_VOTERS: _MIN_VOTERS,
+        VIA: _VIA,
     }
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
@@ -187,6 +193,15 @@ class ReplaceMember(MemberKind):
             return hosts, {}
         spares = [host for host in view.spares if host not in view.protected]
         return (hosts[0], spares[0]) if spares else (), {}
+
+
+def overlaps(fault: Fault) -> bool:
+    """Whether a change may run beside others that do.
+
+    Otherwise the mistake would be the operator's.  A new server is configured with the members, and may never start if
+    they change meanwhile.  Servers that are stopped before their removals may be the quorum that those need.
+    """
+    return fault.kind == RemoveMember.name and fault.params.get("removed") != RETURNS
 
 
 def spares_needed(faults: Iterable[Fault], servers: int) -> int:

@@ -103,6 +103,24 @@ def test_a_change_waits_for_its_turn_and_chooses_its_server_then() -> None:
     assert not scheduler.changes_members
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_removals_overlap_and_choose_different_servers(seed: int) -> None:
+    scheduler = NemesisScheduler(Schedule.storm_only(servers=3, seed=seed))
+    sent = [start(scheduler, Fault(name, "remove-member", 1.0, None, "follower"))[-1] for name in ("f1", "f2")]
+    assert {one.resolved.hosts for one in sent if isinstance(one, Dispatch)} == {("n1",), ("n3",)}
+    start(scheduler, Fault("f3", "remove-member", 1.0, 1.0, "leader", params={"removed": "returns"}))
+    start(scheduler, Fault("f4", "remove-member", 1.0, None, "leader"))
+    assert (scheduler.is_waiting("f3"), scheduler.is_waiting("f4"), scheduler.only_changes_members) == (True,) * 3
+    start(scheduler, Fault("f5", "kill", 1.0, 1.0, "leader"))
+    assert not scheduler.only_changes_members
+
+
+def test_via_becomes_a_host_and_never_falls_back() -> None:
+    change = Fault("f2", "add-member", 1.0, None, "spare", params={"via": "@f1"})
+    assert resolve(change, replace(VIEW, aimed={"f1": ("n3",)}), 0).value(START)["via"] == "n3"
+    assert not resolve(change, VIEW, 0).hosts
+
+
 def test_a_change_that_hits_nobody_gives_up_its_turn() -> None:
     scheduler = NemesisScheduler(Schedule.storm_only(servers=3))
     start(scheduler, Fault("f1", "add-member", 1.0, None, "removed"))

@@ -249,7 +249,7 @@ class NemesisDriver:
     def _await_condition(self, entry: TimelineEntry, due: float) -> float:
         """Waits for convergence or the bound; returns the seconds since the wait was `due`, by `time.monotonic`."""
         assert self._watch is not None
-        while not (outcome := self._watch.outcome()):
+        while self._awaits_change(entry) or not (outcome := self._watch.outcome()):
             if self._ends_within(POLL_S):
                 return time.monotonic() - due
         with self._lock:
@@ -261,6 +261,11 @@ class NemesisDriver:
             advice = ", so fewer faults fit; --time-limit makes room" if self._schedule.limit_s else ""
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s
+
+    def _awaits_change(self, entry: TimelineEntry) -> bool:
+        """The cluster may look converged between two steps, while it has too few voters for the next round."""
+        with self._lock:
+            return entry.begins_round and self._scheduler.only_changes_members and not self.errors
 
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""

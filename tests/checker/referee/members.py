@@ -118,6 +118,7 @@ class Changes:
         awaited = {host for host in self.running - self._removed() - listing if ("down", host) not in effects}
         own = {change["host"]}
         after = [old | own if change["role"] == "voter" else old - own for old in self._now().configurations]
+        after = [voters - (self._removed() - listing) for voters in after]
         if all(2 * len(voters & listing) > len(voters) and not voters & awaited for voters in after):
             self.roles = roles
             (self.removed.add if change["role"] == "none" else self.removed.discard)(change["host"])

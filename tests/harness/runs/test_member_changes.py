@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -55,6 +56,7 @@ class Servers:
         self.faults = self
         self.calls: list[str] = []
         self.synced: list[str] = []
+        self.asked: list[str] = []
         self.respond: Callable[[MemberChange], None] = self.apply
         self.lists: Callable[[str], Members] = lambda _: self.config.members
         spec = SimpleNamespace(membership=Reconfiguration(lambda server: self.lists(server.host), self.ask, **rules))
@@ -69,6 +71,7 @@ class Servers:
         self.monitor.report(host, f, value, controller_ns=time.monotonic_ns())
 
     def ask(self, server: ServerAccess, step: MemberChange) -> None:
+        self.asked.append(server.host)
         self.respond(step)
 
     def apply(self, step: MemberChange) -> None:
@@ -112,7 +115,7 @@ class Servers:
         return [f"{op.value.get('change', op.value['fault'])} {op.type}" for op in ops]
 
 
-def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", **params: str) -> Fault:
+def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", **params: Any) -> Fault:
     return Fault(id, f"{verb}-member", 0.0, for_s, targets, params=params)
 
 
@@ -166,13 +169,52 @@ def test_the_polls_notice_a_voter_that_the_system_drops(tmp_path: Path, monkeypa
 
 
 @pytest.mark.usefixtures("brisk")
-def test_procedures_run_one_at_a_time_and_before_the_recovery(tmp_path: Path) -> None:
+def test_an_addition_runs_alone_and_before_the_recovery(tmp_path: Path) -> None:
     servers = Servers(tmp_path)
-    outcomes = servers.run(fault("add", "spare"), fault("remove", "n4", id="f2"), fault("remove", "n4", id="f3"))
+    outcomes = servers.run(fault("add", "spare"), fault("remove", "n4", id="f2"), fault("replace", "n4", id="f3"))
     assert outcomes == ["f1.1 ok", "f1 ok", "f2.1 ok", "f2 ok", "f3 fail"]
     ops = list(read(servers.recorder.path))
     recovery = next(op for op in ops if op.value == {"phase": "majority"})
     assert all(op.index < recovery.index for op in ops if op.f == "reconfigure")
+
+
+@pytest.mark.usefixtures("brisk")
+@pytest.mark.parametrize(("do_exit", "outcome"), [(True, "ok"), (False, "info")])
+def test_one_server_confirms_two_removals_only_if_the_others_are_gone(
+    tmp_path: Path, do_exit: bool, outcome: str
+) -> None:
+    servers, both_asked = Servers(tmp_path, deadline_s=20.0 if do_exit else 0.1), threading.Barrier(2, timeout=20)
+
+    def respond(step: MemberChange) -> None:
+        if servers.config.roles[step.host] == "voter":
+            both_asked.wait()
+            servers.apply(step)
+            if do_exit:
+                servers.report(step.host, "stopped")
+
+    servers.respond = respond
+    servers.lists = lambda host: servers.config.members if host == "n1" else Members(HOSTS[:3])
+    outcomes = servers.run(fault("remove", "n2"), fault("remove", "n3", id="f2"))
+    assert {line.split()[1] for line in outcomes} == {outcome}
+    assert sorted(servers.calls) == ["remove n2", "remove n3"]
+    assert servers.monitor.members.membership.has_undecided != do_exit
+
+
+@pytest.mark.usefixtures("brisk")
+@pytest.mark.parametrize(("params", "begun"), [({}, 2), ({"min_voters": 2}, 1)])
+def test_removals_that_may_still_commit_count_against_the_next(tmp_path: Path, params: Any, begun: int) -> None:
+    servers = Servers(tmp_path, deadline_s=0.05)
+    servers.respond = lambda _: None
+    outcomes = servers.run(*(fault("remove", host, id=host, **params) for host in HOSTS[:3]))
+    assert sum(line.endswith(".1 info") for line in outcomes) == begun
+
+
+@pytest.mark.usefixtures("brisk")
+def test_a_change_that_the_chosen_server_drops_goes_to_the_leader(tmp_path: Path) -> None:
+    servers = Servers(tmp_path)
+    servers.respond = lambda step: servers.apply(step) if servers.asked[-1] == "n1" else None
+    assert servers.run(fault("remove", "n2", via="n3")) == ["f1.1 ok", "f1 ok"]
+    assert servers.asked[:2] == ["n3", "n1"]
 
 
 @pytest.mark.usefixtures("brisk")
