@@ -213,6 +213,8 @@ class RunOp(msgspec.Struct):
     """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
     fast_bounds: FastBounds | None = None
     """Only in a fast run.  `bounds` and `lease.takeover_s` are then those at the user's own settings."""
+    low_thresholds: dict[str, int] = {}
+    """The system's thresholds for snapshots and batches that this run lowered, with their values."""
     groups: dict[str, list[str]] | None = None
     """Group -> its members; None: the run has one group, which has no name."""
     unjudged: list[str] = []
@@ -659,6 +661,10 @@ class Healed(msgspec.Struct):
     """The value of `healed`: the host's injector undid these faults on its own.  None means all of them."""
 
     faults: list[str] | None = None
+
+
+class Snapshot(msgspec.Struct):
+    """The value of `snapshot`: the server installs a snapshot from its leader."""
 
 
 class Repaired(msgspec.Struct):

@@ -299,6 +299,13 @@ def describe_changes(counts: Mapping[str, int]) -> str:
     return f"Changes of membership: {', '.join(parts)}." if parts else ""
 
 
+def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str:
+    """Returns sentences on the thresholds that a run lowered, and the snapshots that it saw; or nothing."""
+    values = ", ".join(f"{name} = {value}" for name, value in low_thresholds.items())
+    count = f"Followers installed {plural(installed, 'snapshot')}." if installed else ""
+    return f"Thresholds were lowered: {values}. {count or 'No follower reported a snapshot.'}" if values else count
+
+
 def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     """The promises that were seen broken and are not judged."""
     unclaimed = [result for result in results.values() if not result.judged and result.valid is False]

@@ -89,6 +89,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
     kept_unsynced: dict[str, str] = {}
     """The files in which a power cut may have left unsynced data, each with the reason."""
+    snapshots: int = 0
+    """How many times a server installed a snapshot from its leader."""
+    low_thresholds: dict[str, int] = {}
+    """The system's thresholds that the run lowered, with their values."""
 
     @property
     def election(self) -> ElectionKind:
@@ -169,11 +173,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def caveats(self) -> str:
-        """Sentences on known limits, names, untested promises and the speedup, for a page without `details`."""
+        """Sentences on known limits, names, untested promises, speedup and snapshots, for a page without `details`."""
         limit = summary.describe_known_limits(self.results, self.words)
         speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
         names, untested = self.names_text, summary.describe_untested(self.results)
-        return " ".join(filter(None, [limit and f"Also, {limit}.", names, untested, speed]))
+        snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
+        return " ".join(filter(None, [limit and f"Also, {limit}.", names, untested, speed, snapshots]))
 
     @property
     def worst_first(self) -> list[Violation]:
@@ -302,6 +307,8 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
         subject=run.subject,
         failovers=failovers.count(run, results),
         kept_unsynced=summary.kept_unsynced(table),
+        snapshots=len(table.ops("snapshot")),
+        low_thresholds=run.low_thresholds,
     )
     _add_sentences(verdict, table, results)
     return verdict
@@ -387,6 +394,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits),
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
+        summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_damage_text,
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),

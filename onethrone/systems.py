@@ -78,6 +78,7 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.harness.systems.services import service
+from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
     ClientError,
@@ -150,6 +151,7 @@ __all__ = [
     "Symptom",
     "System",
     "SystemSettings",
+    "Threshold",
     "Timeout",
     "Timestamp",
     "Timing",

@@ -17,7 +17,9 @@ from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.schema import InvalidValue, RunOp
 
-IGNORED = frozenset({"stored", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"})
+IGNORED = frozenset(
+    {"stored", "snapshot", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"}
+)
 """The ops that end no wait."""
 
 

@@ -18,7 +18,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import attach, custom, latency, speedup
+from onethrone.harness.plan import attach, custom, latency, speedup, thresholds
 from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
@@ -262,7 +262,7 @@ def why_no_membership(system: System, host: str) -> str:
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     profile, bug = system.profile(), plan.ensemble.bug
-    result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan)]
+    result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan), *thresholds.problems(plan)]
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):
         result.append(Problem("hosts", "spares", f"no server could join: {why}"))
     if plan.ensemble.observers and not profile.features.observers:

@@ -100,6 +100,8 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How late every packet between two hosts is, for the whole run (`harness.plan.latency`)."""
     jitter_s: Jitter | None = None
     """How much that latency varies."""
+    low_thresholds: bool | None = None
+    """Whether the system's thresholds for snapshots and batches are lowered (`harness.plan.thresholds`)."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -223,6 +225,13 @@ class RunOptions(TypedDict, total=False):
             "--schedule, its faults are stretched to match. Default: the plan's, or 1.",
             "N",
             key="time.speedup",
+        ),
+    ]
+    low_thresholds: Annotated[
+        bool,
+        Flag(
+            "Lower the system's thresholds for snapshots and batches, so that a short run reaches them.",
+            key="nemesis.low_thresholds",
         ),
     ]
     seed: Annotated[Seed, Flag("Draw the schedule from this seed. Default: a new one.", key="seed")]

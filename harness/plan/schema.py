@@ -40,7 +40,7 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
-from onethrone.harness.systems import mixed, registry, timeouts
+from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
@@ -119,9 +119,14 @@ def own_settings(plan: Plan) -> SystemSettings:
     return plan.system_settings or registry.load(plan.system).Settings()
 
 
+def low_thresholds(plan: Plan) -> dict[str, int]:
+    """The settings that the plan's `low_thresholds` changes, with their new values."""
+    return thresholds.lowered(own_settings(plan)) if plan.nemesis.low_thresholds else {}
+
+
 def settings_of(plan: Plan) -> SystemSettings:
-    """The settings that the servers get: the user's own, with their timeouts divided by the speedup."""
-    return timeouts.divided(own_settings(plan), plan.time.speedup)
+    """The settings that the servers get: the user's own, with the plan's speedup and its low thresholds."""
+    return msgspec.structs.replace(timeouts.divided(own_settings(plan), plan.time.speedup), **low_thresholds(plan))
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:

@@ -59,6 +59,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
     token = "" if value.get("token") is None else f" with token {value['token']}"
     predicates |= {"act": f"acts{token}", "lead": f"begins a leadership{token}", "want": "begins to compete"}
     predicates["repaired"] = f"gets back the good data that it had before {value.get('fault')}"
+    predicates["snapshot"] = "installs a snapshot"
     predicates["address"] = f"now has the address {value.get('address')}"
     predicates["child-exited"] = f"loses its child {value.get('program')}"
     predicates["members"] = f"lists the voters {compact(value.get('voters'))}"

@@ -535,6 +535,7 @@ class Phases:
             if workload:
                 workload.await_clients()
                 workload.start()
+            self.deployment.intake.has_formed = True
             self.copy_data(faults)
             if isinstance(faults, Schedule):
                 with custom_workload.running(

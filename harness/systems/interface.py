@@ -273,6 +273,8 @@ class Timing:
         run_s: The length of a run that has no time limit.  Slow elections need longer runs: see `run_length_s`.
         lookups: How long its servers wait for a silent resolver, and remember answers.  After a wrong name, bounds
             grow by that.  The default suits any common runtime.  glibc and Go remember nothing.
+        snapshot_writes: How many writes a follower must miss before it needs its leader's snapshot, at these settings.
+            0 if that is unknown.
     """
 
     detect_s: float
@@ -282,6 +284,7 @@ class Timing:
     restart_s: float = 0.0
     run_s: float = RUN_S
     lookups: LookupTimes = field(default_factory=LookupTimes)
+    snapshot_writes: int = 0
 
     @property
     def silence_s(self) -> float:
@@ -649,6 +652,7 @@ class ServerSpec:
         unsupported_faults: The kinds of fault that do not apply, each with its reason.  Storms avoid them, and
             schedules must not use them.
         events: The events that can trigger a fault, by a name such as `elected`.  All servers need the same names.
+            `snapshot` means that the server installs its leader's snapshot.  It also becomes an op of that name.
         init: For servers that elect no leader until commands have made a cluster of them.  Takes the seconds for which
             a command may wait or retry, and returns the commands.  They run once, as root, as soon as the servers have
             been started.  The hosts take turns: each runs its first command, then each runs its second, and so on.  A

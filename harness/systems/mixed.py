@@ -144,6 +144,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
             boot_bound_s=max(profile.timing.boot_bound_s for profile in profiles),
             lookups=longest_lookups(profile.timing.lookups for profile in profiles),
             detection_s=min(profile.timing.silence_s for profile in profiles),
+            snapshot_writes=max(profile.timing.snapshot_writes for profile in profiles),
         ),
         known_limits=tuple(dict.fromkeys(limit for profile in profiles for limit in profile.known_limits)),
         binding_reports=all(profile.binding_reports for profile in profiles),

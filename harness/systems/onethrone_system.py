@@ -35,6 +35,7 @@ from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.node import bugs
 from onethrone.node.agent.addresses import LOOKUP_TTL_S
+from onethrone.node.config import SNAP_COUNT
 
 ARCHIVE = "onethrone-node.pyz"
 EVENTS, JOURNAL, OUTPUT = "events.jsonl", "journal.jsonl", "server.log"
@@ -48,6 +49,7 @@ EVENT_LINES: dict[str, EventLines] = {
     "synchronizing": _ACCEPTED,  # one report covers both
     "NEWLEADER acknowledged": (('"reason":"synchronised with server ',),),
     "serving": (('"phase":"broadcast"',),),
+    "snapshot": (('"reason":"synchronised with server ', " by SNAP"),),
 }
 """The server reports only transitions, so no event matches twice."""
 _LOOKUPS = LookupTimes(cache_s=LOOKUP_TTL_S, negative_cache_s=LOOKUP_TTL_S)
@@ -77,7 +79,12 @@ class Onethrone:
         return Profile(
             "onethrone",
             self._settings.bounds(),
-            Timing(detect_s=self._settings.detect_s, detection_s=self._settings.detection_s, lookups=_LOOKUPS),
+            Timing(
+                detect_s=self._settings.detect_s,
+                detection_s=self._settings.detection_s,
+                lookups=_LOOKUPS,
+                snapshot_writes=(self._settings.snap_count or SNAP_COUNT) * 3 // 2,
+            ),
             words=ZAB,
             features=Features(
                 observers=True,

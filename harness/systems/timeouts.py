@@ -31,6 +31,7 @@ from onethrone.harness.systems.interface import SystemSettings
 SPEEDUP_MAX = 1000
 """The range of the option ends here, too."""
 Settings = TypeVar("Settings", bound=SystemSettings)
+Mark = TypeVar("Mark")
 
 
 @dataclass(frozen=True, eq=False)  # `Annotated` caches equal marks, and 1 must differ from 1.0
@@ -45,11 +46,16 @@ class Timeout:
     shortest: float
 
 
-def shortest_values(settings: SystemSettings) -> dict[str, float]:
-    """By the name of each timeout, its shortest value."""
+def marks(settings: SystemSettings, kind: type[Mark]) -> dict[str, Mark]:
+    """The marks of this kind, by the name of their setting."""
     hints = toml.hints_of(type(settings), ranges=True)
     notes = {name: get_args(hint) for name, hint in hints.items() if get_origin(hint) is Annotated}
-    return {name: note.shortest for name in notes for note in notes[name] if isinstance(note, Timeout)}
+    return {name: note for name in notes for note in notes[name] if isinstance(note, kind)}
+
+
+def shortest_values(settings: SystemSettings) -> dict[str, float]:
+    """By the name of each timeout, its shortest value."""
+    return {name: mark.shortest for name, mark in marks(settings, Timeout).items()}
 
 
 def fastest(settings: SystemSettings) -> float:

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import os
 import time
-from typing import Any, Callable
+from typing import Any, Callable, Sequence
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
@@ -35,17 +35,31 @@ Later = Callable[[float, Callable[[], None]], None]
 """Takes a delay in seconds and a function, and calls the function after the delay."""
 
 
+class EventMatcher:
+    """Finds one event in the lines of a log.  An event without lines never happens."""
+
+    def __init__(self, lines: Sequence[Sequence[str]]) -> None:
+        self._lines = lines
+        self._next = 0
+
+    def feed(self, line: str) -> bool:
+        """Takes the next line, and returns whether it completes the event."""
+        if not self._lines or not all(text in line for text in self._lines[self._next]):
+            return False
+        self._next = (self._next + 1) % len(self._lines)
+        return self._next == 0
+
+
 class Trigger:
     """One request that waits.  `on_fire` is given the time at which it was due, in ns of CLOCK_MONOTONIC."""
 
     def __init__(self, when: dict[str, Any], on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
-        self.lines: list[list[str]] = when["lines"]
+        self.event = EventMatcher(when["lines"])
         self.remaining: int = when["nth"]
         self.after_s: float = when["after_ms"] / 1000
         self.on_fire = on_fire
         self.on_miss = on_miss
         self.tail = FileStream("", when["path"], _end_offset(when["path"]))
-        self._next = 0
 
     def fired_at(self) -> int | None:
         """When the event was written (CLOCK_MONOTONIC, ns), if it is in the file now.  Raises OSError."""
@@ -54,9 +68,8 @@ class Trigger:
             if push is None:
                 return None
             for line in push["lines"]:
-                if isinstance(line, str) and all(text in line for text in self.lines[self._next]):
-                    self._next = (self._next + 1) % len(self.lines)
-                    self.remaining -= self._next == 0
+                if isinstance(line, str) and self.event.feed(line):
+                    self.remaining -= 1
                     if not self.remaining:
                         return time.monotonic_ns() - max(0, time.time_ns() - os.stat(self.tail.path).st_mtime_ns)
 

@@ -28,6 +28,7 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.injector.triggers import EventMatcher
 
 KEPT_MAX = 2000
 """Maximum number of lines of one log that are kept with their meaning.  All lines are parsed."""
@@ -94,8 +95,7 @@ class ServerLog:
         self.samples: dict[str, dict[str, str]] = {"patterns": {}, "poll": {}, "stored": {}}
         """For the patterns of each table, one text of each form, by that text without numbers and ids."""
         self.events: Counter[str] = Counter()
-        self._event_lines = server.events
-        self._event_progress = dict.fromkeys(self._event_lines, 0)
+        self._matchers = {name: EventMatcher(lines) for name, lines in server.events.items()}
         self._poll_matches: list[explain.Match] = []
         for line in lines:
             self._feed(line)
@@ -113,7 +113,7 @@ class ServerLog:
         output, poll = self._split(line)
         stored = explain.stored_output(line)
         self._sample(output, poll, stored)
-        self._match_events(line)
+        self.events.update(name for name, matcher in self._matchers.items() if matcher.feed(line))
         self.unanswered_polls += explain.is_unanswered_poll(line)
         reports = [report for report in reports if isinstance(report, StateReport | StoredState | _Error)]
         matches = explain.last_matches(self.parser)
@@ -139,12 +139,6 @@ class ServerLog:
         for text, samples in zip((output, poll, stored), self.samples.values(), strict=True):
             if text and text.strip() and len(samples) < SAMPLES_MAX:
                 samples.setdefault(_VARIABLE.sub("", text[:LINE_MAX]), text[:LINE_MAX])
-
-    def _match_events(self, line: str) -> None:
-        for name, lines in self._event_lines.items():
-            if lines and all(part in line for part in lines[self._event_progress[name]]):
-                self._event_progress[name] = (self._event_progress[name] + 1) % len(lines)
-                self.events[name] += not self._event_progress[name]
 
 
 class LogCheck:

@@ -30,7 +30,15 @@ from onethrone.harness.plan.checks import (
     why_no_membership,
 )
 from onethrone.harness.plan.hosts import spares_of
-from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, hosts_of_services, system_of
+from onethrone.harness.plan.schema import (
+    Plan,
+    all_hosts,
+    ensemble_of,
+    host_names,
+    hosts_of_services,
+    low_thresholds,
+    system_of,
+)
 from onethrone.harness.results.run_op import client_promises, run_value
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers import releases
@@ -480,6 +488,8 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
+    if lowered := low_thresholds(plan):
+        value["low_thresholds"] = lowered
     if plan.promises:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.promises}
     if plan.workload.custom_client:

@@ -10,6 +10,8 @@ The rules:
 2.  Nothing goes into the history that the checkers would reject: one such op would make the whole run unreadable.
 3.  Every loss is logged at once, and makes the run incomplete: a host, events of its injector, or a fault that the
     injector ended by itself.
+4.  The event `snapshot` becomes an op once the cluster has formed: some systems send empty snapshots as they boot.  It
+    is dated by when it arrived, so that it moves no report of its host.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ from onethrone.harness.systems.reports import (
     StoredState,
     UnreadableLine,
 )
+from onethrone.nemesis.injector.triggers import EventMatcher
 
 LOG = logging.getLogger(__name__)
 
@@ -130,6 +133,9 @@ class Intake:
         """The first sign that no run of this program can be judged, such as buffered output."""
         self.shutdown_ns: int | None = None
         """When the run began to stop its servers, by `time.monotonic_ns`."""
+        self.has_formed = False
+        """Whether the cluster has booted, and faults may begin."""
+        self._snapshots = {host: EventMatcher(servers[host].events.get("snapshot", ())) for host in servers}
         self._adding_group = threading.Lock()
         self._unreadable = dict.fromkeys(servers, 0)
         self._new_ops: dict[str, list[int | None]] = {host: [] for host in servers}
@@ -186,6 +192,9 @@ class Intake:
                 if self._unreadable[host] <= UNREADABLE_MAX:
                     value = {"line": _truncate(text), "why": _truncate(reason)}
                     self._monitor.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
+            if self._snapshots[host].feed(text) and self.has_formed:
+                index = self._monitor.report(host, "snapshot", {}, controller_ns=time.monotonic_ns())
+                self._new_ops[host].append(index)
             sources += [(position, index) for index in self._new_ops[host] if index is not None]
         with contextlib.suppress(TimeUnknown):
             self._monitor.report_lines(self._batch(host, len(lines), sources))

@@ -149,7 +149,10 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str,
 
 
 def _events(tier: Tier) -> tuple[str, ...]:
-    """A fault that waits for a line of the debug log, or for another layout, would never begin."""
+    """A fault that waits for a line of the debug log, or for another layout, would never begin.
+
+    A first boot need not show a snapshot.  Built-in systems log that event at their default level, in every layout.
+    """
     if tier.format.name not in registry.names():
         return ()
     nodes = {f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, guess.MEMBERS_MIN + 1)}
@@ -158,7 +161,7 @@ def _events(tier: Tier) -> tuple[str, ...]:
     return tuple(
         name
         for name, event in events.items()
-        if all(any(all(text in line for text in texts) for line in lines) for texts in event)
+        if name == "snapshot" or all(any(all(text in line for text in texts) for line in lines) for texts in event)
     )
 
 

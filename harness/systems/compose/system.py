@@ -63,7 +63,7 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "files", "membership"),
+    *("name", "boot_s", "settings", "shortest_timeouts", "lowest_thresholds", "snapshot_writes", "files", "membership"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -80,7 +80,7 @@ def load_class(path: Path) -> type[System]:
 
     class FromFile(ComposeSystem):
         __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
-        Settings = settings_class(file.name, file.settings, file.shortest_timeouts)
+        Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.lowest_thresholds)
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -291,7 +291,7 @@ class ComposeSystem(TomlSystem):
         if "lookups" in self._given:
             timing = replace(timing, lookups=file.lookups)
         boot_s = file.boot_s if "boot_s" in self._given else max(BOOT_BOUND_S, timing.boot_bound_s)
-        return replace(timing, boot_bound_s=boot_s)
+        return replace(timing, boot_bound_s=boot_s, snapshot_writes=file.snapshot_writes)
 
     def _assumptions(self, profile: Profile) -> Iterator[str]:
         file, hosts = self._file, [f"{one.name} on {host}" for host, one in self._members.items()]

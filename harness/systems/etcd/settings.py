@@ -18,6 +18,7 @@ from onethrone.harness.systems.extra_options import (
     use,
 )
 from onethrone.harness.systems.interface import Port, SystemSettings
+from onethrone.harness.systems.thresholds import Count, Threshold
 from onethrone.harness.systems.timeouts import Timeout
 
 _RESERVED = {
@@ -44,6 +45,10 @@ class EtcdSettings(SystemSettings, frozen=True):
 
     heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000), Timeout(shortest=10)] = 100
     election_ms: Annotated[int, Meta(gt=0, le=50_000), Timeout(shortest=100)] = 1000
+    snapshot_count: Annotated[Count, Threshold(lowest=50)] = 0
+    """Entries between two snapshots.  0: the default of the release, which is 100,000 up to 3.5."""
+    snapshot_catchup_entries: Annotated[Count, Threshold(lowest=10)] = 0
+    """Entries that stay in the log after a snapshot.  0: etcd's 5,000.  Old releases take it only from a file."""
     pre_vote: bool | None = None
     """None: the default of the release, which is off in 3.4 and on from 3.5."""
     reads: Literal["linearizable", "serializable"] = "linearizable"
@@ -68,6 +73,8 @@ class EtcdSettings(SystemSettings, frozen=True):
             problems.append(f"version: etcd {self.version} has no JSON log; choose a release from 3.4.0 on")
         if self.program and not os.path.isabs(self.program):
             problems.append(f"program: give an absolute path, such as {os.path.abspath(self.program)}")
+        if self.flags and self.snapshot_catchup_entries:
+            problems.append("flags: snapshot_catchup_entries needs a configuration file; move the flags to config")
         if self.flags and self.config:
             problems.append("flags: etcd ignores its flags when it has a configuration file; move them to config")
         if self.election_ms < 5 * self.heartbeat_ms:

@@ -19,7 +19,7 @@ from dataclasses import replace
 from functools import partial
 
 from onethrone.checker.vocabulary import RAFT
-from onethrone.harness.systems import extra_options, queries
+from onethrone.harness.systems import extra_options, queries, thresholds
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.etcd import attach
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
@@ -42,6 +42,7 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
+from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.etcd import EtcdClients
@@ -58,7 +59,11 @@ EVENT_LINES: dict[str, EventLines] = {
     "looking": ((" became candidate at term ",),),
     "vote granted": ((" cast MsgVote for ",),),
     "elected": ((" became leader at term ",),),
+    "snapshot": (("applying snapshot",),),
 }
+
+_OLD_CATCHUP_KEYS = ("SnapshotCatchUpEntries", "experimental-snapshot-catch-up-entries")
+"""Before etcd had an option for it, its file took the name of the field in Go.  A release ignores unknown keys."""
 
 _TRANSFER = """\
 import http.client, json, sys
@@ -90,6 +95,7 @@ class Etcd:
         self._ensemble = ensemble
         self._nodes = ensemble.nodes
         self._is_store = ensemble.is_store
+        self._has_config = bool(settings.config or settings.snapshot_catchup_entries)
         self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
         urls = {host: self._peer_url(node) for host, node in self._nodes.items()}
         self._ids = MemberIds(urls, {host: self._identity(host) for host in urls}, ensemble.found_names)
@@ -114,6 +120,7 @@ class Etcd:
         )
         version = settings.version or " and ".join(sorted({member.version for member in self._members.values()}))
         sessions = EtcdClients(settings.client_port, serializable=settings.reads == "serializable")
+        kept_entries = (settings.snapshot_count or 100_000) + (settings.snapshot_catchup_entries or 5000)
         return Profile(
             "etcd",
             claims,
@@ -123,6 +130,7 @@ class Etcd:
                 boot_bound_s=BOOT_BOUND_S,
                 lookups=UNCACHED,
                 run_s=run_length_s(claims, 2 * election_s),
+                snapshot_writes=kept_entries if thresholds.are_known(settings) and not self._members else 0,
             ),
             words=RAFT,
             clients=ClientSpec(sessions, read_mode=settings.reads, committed_reads=True, lightweight=True),
@@ -147,9 +155,9 @@ class Etcd:
             identity=self._identity(host),
             command=self._command(host),
             parser=partial(EtcdLog, member.raft.report() if member else None, self._ids),
-            files={CONFIG: self._config(host)} if settings.config else {},
+            files={CONFIG: self._config(host)} if self._has_config else {},
             programs=[self._program()],
-            logs=(CONFIG, LOG) if settings.config else (LOG,),
+            logs=(CONFIG, LOG) if self._has_config else (LOG,),
             data_dir="data",
             hostname=self._nodes[host].name,
             events=EVENT_LINES,
@@ -182,6 +190,9 @@ class Etcd:
 
     def _config(self, host: str) -> bytes:
         options = self._options(host) | {"log-outputs": ["stderr"], "enable-grpc-gateway": True}  # off in 3.4's files
+        if entries := self._settings.snapshot_catchup_entries:
+            is_new = version_key(self._settings.version or "3.4") >= version_key("3.7")
+            options |= dict.fromkeys(["snapshot-catchup-entries"] if is_new else _OLD_CATCHUP_KEYS, entries)
         lines = [*(f"{name}: {json.dumps(value)}" for name, value in options.items()), self._settings.config, ""]
         return "\n".join(lines).encode()
 
@@ -191,7 +202,7 @@ class Etcd:
 
     def _command(self, host: str) -> Command:
         directory = self._nodes[host].directory
-        options = {"config-file": f"{directory}/{CONFIG}"} if self._settings.config else self._options(host)
+        options = {"config-file": f"{directory}/{CONFIG}"} if self._has_config else self._options(host)
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
         argv = ("etcd", *flags, *shlex.split(self._settings.flags))
         exits = join_exits() if host in self._ensemble.joined else ()
@@ -214,6 +225,7 @@ class Etcd:
             "heartbeat-interval": settings.heartbeat_ms,
             "election-timeout": settings.election_ms,
             **({} if settings.pre_vote is None else {"pre-vote": settings.pre_vote}),
+            **({"snapshot-count": settings.snapshot_count} if settings.snapshot_count else {}),
             "logger": "zap",
             "log-outputs": "stderr",
         }

@@ -70,7 +70,7 @@ def load_class(path: Path) -> type[System]:
 
     class FromFile(LeaseSystem):
         __doc__ = description
-        Settings = settings_class(file.name, file.settings, file.shortest_timeouts)
+        Settings = settings_class(file.name, file.settings, file.shortest_timeouts, {})
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)

@@ -15,6 +15,7 @@ What happens to the server goes into `events.jsonl`, each line with `at`, the ho
     {"started": 411}                                                           a process started
     {"role": 2, "term": 5, "leader": "10.0.0.1:4321", "vote": [5, "10.0.0.1:4321"]}
     {"error": "..."}                                                           the library logged an error
+    {"did": "vote"}, {"did": "snapshot"}                                       it voted for another, or got a snapshot
 
 The rules:
 
@@ -78,6 +79,8 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
     last: Optional[List[Any]] = None
     mistaken: ClassVar[Dict[Tuple[str, int], str]] = {}
     """By a server's id and a term, who really led under that id (rule 3)."""
+    unreported: ClassVar[List[str]] = []
+    """What the server did in this step.  A fault may wait for that, so it is reported after the state."""
 
     def _onMessageReceived(self, node: Any, message: Any) -> None:
         sender = message.pop("sender", node.id) if isinstance(message, dict) else node.id
@@ -86,6 +89,9 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
                 logging.error("the library takes %s for %s, whose address it had", sender, node.id)
             self.mistaken[node.id, message["term"]] = sender
         super()._onMessageReceived(node, message)
+        chunk = message.get("serialized") if isinstance(message, dict) else None
+        if chunk and chunk[2] and message["term"] == self._syncObj.getStatus()["raft_term"]:  # its leader's last one
+            self.unreported.append("snapshot")
 
     def send(self, node: Any, message: Any) -> bool:
         if isinstance(message, dict):
@@ -94,6 +100,7 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
         kind = message.get("type") if sent and isinstance(message, dict) else None
         if kind == "response_vote":
             VotingTransport.last = [message["term"], node.id]
+            self.unreported.append("vote")
         elif kind == "request_vote":
             VotingTransport.last = [message["term"], self._selfNode.id]
         return sent
@@ -132,7 +139,7 @@ class Events(logging.Handler):
         self.write({"error": record.getMessage() + (f": {exception.__name__}" if exception else "")})
 
     def report_state(self, registers: Registers) -> None:
-        """Report the server's state, if that has changed."""
+        """Report the server's state, if that has changed, and then what it did."""
         status = registers.getStatus()
         leader, term = status["leader"], status["raft_term"]
         state = {
@@ -144,6 +151,8 @@ class Events(logging.Handler):
         if state != self.state:
             self.write(state)
             self.state = state
+        while VotingTransport.unreported:
+            self.write({"did": VotingTransport.unreported.pop(0)})
 
 
 class Session(socketserver.StreamRequestHandler):

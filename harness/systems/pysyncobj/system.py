@@ -25,7 +25,7 @@ from msgspec import Meta
 from onethrone.checker.schema import LookupTimes, Members
 from onethrone.checker.vocabulary import RAFT
 from onethrone.harness import UsageError
-from onethrone.harness.systems import extra_options
+from onethrone.harness.systems import extra_options, thresholds
 from onethrone.harness.systems.extra_options import NOT_IN_BOUNDS, SET_BY_RUN, use
 from onethrone.harness.systems.interface import (
     ClientSpec,
@@ -47,6 +47,7 @@ from onethrone.harness.systems.packages import pypi
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
+from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
@@ -56,6 +57,8 @@ BOOT_S = 2.0
 EVENT_LINES: dict[str, EventLines] = {
     "looking": (('"role": 1,',),),
     "elected": (('"role": 2,',),),
+    "vote granted": (('"did": "vote"',),),
+    "snapshot": (('"did": "snapshot"',),),
 }
 
 _TIMEOUTS = {
@@ -65,6 +68,11 @@ _TIMEOUTS = {
     "leaderFallbackTimeout": "leader_fallback_s",
 }
 """Our settings, by the library's names."""
+_THRESHOLDS = {
+    "logCompactionMinEntries": "log_compaction_min_entries",
+    "logCompactionBatchSize": "log_compaction_batch_size",
+    "appendEntriesBatchSizeBytes": "append_entries_batch_size_bytes",
+}
 _RESERVED = {
     **{option: use(setting) for option, setting in _TIMEOUTS.items()},
     **dict.fromkeys(("connectionTimeout", "bindRetryTime"), NOT_IN_BOUNDS),
@@ -72,6 +80,7 @@ _RESERVED = {
 }
 
 Seconds = Annotated[float, Meta(gt=0, le=600), Timeout(shortest=0.08)]
+Bytes = Annotated[int, Meta(gt=0, le=10**9)]
 HEARTBEAT_S = 0.1
 """The library's `appendEntriesPeriod`.  It refuses an election timeout of three such periods or less."""
 DNS_CACHES = {"dnsCacheTime": LookupTimes().cache_s, "dnsFailCacheTime": LookupTimes().negative_cache_s}
@@ -86,6 +95,9 @@ class PySyncObjSettings(SystemSettings, frozen=True):
     raft_max_timeout_s: Seconds = 1.4
     connection_retry_s: Seconds = 5.0
     leader_fallback_s: Seconds = 30.0
+    log_compaction_min_entries: Annotated[int, Meta(ge=2, le=10**9), Threshold(lowest=40)] = 5000
+    log_compaction_batch_size: Annotated[Bytes, Threshold(lowest=512)] = 65_536
+    append_entries_batch_size_bytes: Annotated[Bytes, Threshold(lowest=256)] = 65_536
     peer_port: Port = 4321
     client_port: Port = 4322
     config: str = ""
@@ -144,6 +156,7 @@ class PySyncObj:
                 restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
                 lookups=self._lookups(),
                 run_s=run_length_s(claims, timeout_s),
+                snapshot_writes=settings.log_compaction_min_entries if thresholds.are_known(settings) else 0,
             ),
             words=RAFT,
             clients=ClientSpec(JsonLinesClients(settings.client_port), read_mode="local", committed_reads=True),
@@ -215,7 +228,7 @@ class PySyncObj:
             "client_port": settings.client_port,
             "options": heartbeat
             | DNS_CACHES
-            | {option: getattr(settings, name) for option, name in _TIMEOUTS.items()}
+            | {option: getattr(settings, name) for option, name in (_TIMEOUTS | _THRESHOLDS).items()}
             | settings.options
             | ({"dynamicMembershipChange": True} if self._ensemble.changes_members else {}),
         }

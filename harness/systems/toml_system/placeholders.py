@@ -54,7 +54,7 @@ _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
 _FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
 _RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SystemSettings`
-_NUMBERS = ("ports", "port", "stores")
+_NUMBERS = ("ports", "port", "stores", "snapshot_writes")
 """Keys that take whole numbers, which a file writes in quotes if they come from a setting."""
 _DEPTH_MAX = 8
 """No key of the format is nested deeper."""
@@ -113,7 +113,7 @@ def with_settings(
         if isinstance(value, str):
             text = _FORMULA.sub(lambda match: _evaluate(match[1], settings) or match[0], value)
             text = fill(text, values)
-            return int(text) if key in _NUMBERS and text != value and re.fullmatch("[0-9]{1,9}", text) else text
+            return int(text) if key in _NUMBERS and text != value and re.fullmatch("[0-9]{1,18}", text) else text
         if isinstance(value, list) and depth < _DEPTH_MAX:
             return [filled(key, item, depth + 1) for item in value]
         if isinstance(value, dict) and depth < _DEPTH_MAX:

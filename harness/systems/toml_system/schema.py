@@ -204,6 +204,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield from membership.problems(system.membership, system.step_down)
     yield from name_problems(system.name)
     yield from timeout_problems(system.shortest_timeouts, system.settings)
+    yield from _threshold_problems(system)
     yield from limit_problems(system.known_limits)
     yield from _start_problems(system, document)
     if not re.search(r"(?<!\$)\{(host|sid|index|address|dns_name)\}", system.id):
@@ -271,6 +272,16 @@ def timeout_problems(shortest_timeouts: Mapping[str, Any], settings: Mapping[str
         elif type(shortest) not in (int, type(settings[name])) or not 0 < shortest < 1e9:
             number = "a whole number" if type(settings[name]) is int else "a number"
             yield Problem("shortest_timeouts", name, f"needs {number} above 0, not {toml.describe_value(shortest)}")
+
+
+def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
+    for name, lowest in system.lowest_thresholds.items():
+        if type(system.settings.get(name)) not in (int, float):
+            yield Problem("lowest_thresholds", name, "needs a number of that name in [settings]")
+        elif type(lowest) is not int or not 0 <= lowest < 1e9:
+            yield Problem("lowest_thresholds", name, f"needs a whole number from 0, not {toml.describe_value(lowest)}")
+        elif name in system.shortest_timeouts:
+            yield Problem("lowest_thresholds", name, "is also in [shortest_timeouts]; remove it from one of them")
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:

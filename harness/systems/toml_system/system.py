@@ -36,6 +36,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.toml_system import (
     claims,
@@ -46,6 +47,7 @@ from onethrone.harness.systems.toml_system import (
     steps_on_host,
 )
 from onethrone.harness.systems.toml_system.clients import CommandClients
+from onethrone.harness.systems.toml_system.events import from_patterns
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser, unwrap
 from onethrone.harness.systems.toml_system.membership import KEYS, MemberCommands
 from onethrone.harness.systems.toml_system.names import NameIndex
@@ -69,7 +71,7 @@ def load_class(path: Path) -> type[System]:
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
-    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts)
+    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.lowest_thresholds)
     # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
 
@@ -107,10 +109,13 @@ def load_class(path: Path) -> type[System]:
     return WithReleases if programs.versioned(document, path, file.settings) else FromFile
 
 
-def settings_class(system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float]) -> type[msgspec.Struct]:
-    """The `Settings` of a file with this name, and these tables `settings` and `shortest_timeouts`."""
+def settings_class(
+    system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float], thresholds: Mapping[str, int]
+) -> type[msgspec.Struct]:
+    """The `Settings` of a file with this name, from its `settings`, `shortest_timeouts` and `lowest_thresholds`."""
     hints: dict[str, Any] = {name: type(default) for name, default in defaults.items()}
     hints |= {name: Annotated[hints[name], Timeout(shortest)] for name, shortest in timeouts.items()}
+    hints |= {name: Annotated[hints[name], Threshold(lowest)] for name, lowest in thresholds.items()}
     fields = [(name, hints[name], default) for name, default in defaults.items()]
     return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace={"SYSTEM": system})
 
@@ -177,7 +182,13 @@ class TomlSystem:
         return Profile(
             file.name,
             claims.claims_of(file),
-            Timing(detect_s=file.detect_s, boot_bound_s=file.boot_s, run_s=run_s, lookups=file.lookups),
+            Timing(
+                detect_s=file.detect_s,
+                boot_bound_s=file.boot_s,
+                run_s=run_s,
+                lookups=file.lookups,
+                snapshot_writes=file.snapshot_writes,
+            ),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
             settings=settings,
@@ -239,7 +250,7 @@ class TomlSystem:
             user="" if container else file.user,
             container=images.with_folder(container, directory) if container and self._uses_folder else container,
             unsupported_faults=self._unsupported_faults(container is not None),
-            events=filled_events(file.events, values),
+            events=filled_events(self._events, values),
             init=partial(self._init_commands, host) if file.init else None,
             step_down=self._step(host, "step_down", STEP_DOWN_S) if file.step_down else (),
             membership=self._membership(),
@@ -247,6 +258,10 @@ class TomlSystem:
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
         )
+
+    @cached_property
+    def _events(self) -> dict[str, EventLines]:
+        return from_patterns(self._file.log_patterns) | self._file.events
 
     def _file_on(self, host: str) -> SystemFile:
         """The file as it applies to a host.  A server that joins finds a cluster, so it does not help to make one."""

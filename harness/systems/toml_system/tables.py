@@ -271,6 +271,10 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The value of each setting: its default, unless the run sets it."""
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings that `--speedup` divides, each with its shortest value (`harness.systems.timeouts`)."""
+    lowest_thresholds: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The settings that `--low-thresholds` lowers, each with its lowest value (`harness.systems.thresholds`)."""
+    snapshot_writes: Annotated[int, Meta(ge=0)] = 0
+    """How many writes a follower must miss before it needs a snapshot.  0: unknown."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
     """Each `Program` that the commands need on the hosts, by name."""
     files: dict[str, Any] = msgspec.field(default_factory=dict)

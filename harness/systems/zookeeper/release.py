@@ -29,6 +29,7 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
+from onethrone.harness.systems.thresholds import Count, Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.node import properties
@@ -96,6 +97,8 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
     max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000), Timeout(shortest=200)] = (
         NOTIFICATION_INTERVAL_MS
     )
+    snap_count: Annotated[Count, Threshold(lowest=200)] = 0
+    """ZooKeeper keeps every snapshot and every log, so a lower value would fill the disk."""
     jars: str = ""
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
     version: str = ""

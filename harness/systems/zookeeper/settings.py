@@ -16,6 +16,7 @@ from onethrone.harness.systems.interface import (
     ServerPort,
     SystemSettings,
 )
+from onethrone.harness.systems.thresholds import Count, Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from onethrone.node.properties import escaped
@@ -31,6 +32,8 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
     init_limit: Annotated[int, Meta(gt=0, le=1000)] = 4
     sync_limit: Annotated[int, Meta(gt=0, le=1000)] = 2
     max_notification_interval_ms: Annotated[int, Meta(gt=0, le=3_600_000), Timeout(shortest=100)] = 1000
+    snap_count: Annotated[Count, Threshold(lowest=40)] = 0
+    """Transactions between two snapshots.  0: the server's default."""
     reads: Literal["local", "sync"] = "local"
     """Whether clients call `sync` before each read.  A read may be stale either way."""
     quorum_port: Port = 2888
@@ -107,6 +110,7 @@ def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: M
         f"dataDir={escaped(node.directory)}/data",
         f"clientPort={settings.client_port}",
         f"fastleader.maxNotificationInterval={settings.max_notification_interval_ms}",
+        *([f"snapCount={settings.snap_count}"] if settings.snap_count else []),
         *(f"{key}={value}" for key, value in extra.items()),
     ]
     if node.address.startswith("127."):

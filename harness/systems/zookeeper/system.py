@@ -47,6 +47,10 @@ from onethrone.harness.workloads.interface import Connect
 BOOT_BOUND_S = 60.0
 """A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""
 
+SNAPSHOT_WRITES = 501
+"""A leader has its last 500 transactions in memory, and refuses a lower `commitLogCount`.  It sends older ones only if
+their files are far smaller than its snapshot, and ours are preallocated."""
+
 _JVM = (
     "-Xms32m",
     "-Xmx128m",
@@ -72,6 +76,7 @@ _EVENTS = {
     "synchronizing": (("] - Peer state changed: ", " - synchronization - "),),
     "NEWLEADER acknowledged": (("Learner] - i NEWLEADER ",), ("] - Peer state changed: ", " - synchronization")),
     "serving": (("] - Peer state changed: ", " - broadcast"),),
+    "snapshot": (("Getting a snapshot from leader",),),
 }
 _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 """Releases up to 3.5.9 never log `Peer state changed`, and their notification interval is fixed."""
@@ -109,6 +114,7 @@ class ZooKeeper:
                 boot_bound_s=BOOT_BOUND_S,
                 lookups=LookupTimes(),  # the defaults are those of the JVM
                 run_s=run_length_s(self._settings.bounds(), self._settings.detect_s),
+                snapshot_writes=SNAPSHOT_WRITES,
             ),
             words=ZAB,
             features=Features(
@@ -175,13 +181,13 @@ class ZooKeeper:
 
     def _events(self) -> Mapping[str, EventLines]:
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
-            return {event: _EVENTS[event] for event in ("looking", "elected")}
+            return {event: _EVENTS[event] for event in ("looking", "elected", "snapshot")}
         return _EVENTS
 
     def _config(self, host: str) -> bytes:
         extra = {
             "admin.enableServer": "false",
-            "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
+            "preAllocSize": "128" if self._settings.snap_count else "1024",  # KiB; by default each log takes 64 MiB
             "maxClientCnxns": "0",
             **(_AS_STORE if self._ensemble.is_store else {}),
             **(members.CONFIG if self._ensemble.changes_members else {}),

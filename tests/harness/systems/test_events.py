@@ -12,13 +12,14 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node
 from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.injector.triggers import EventMatcher
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
 
 ONE = Ensemble({"n1": Node("n1", 1)})
 NAMES = (
     "looking", "elected", "epoch accepted", "vote granted", "established", "synchronizing", "NEWLEADER acknowledged",
-    "serving",
+    "serving", "snapshot",
 )  # fmt: skip
 
 PEER = "[QuorumPeer[myid=1](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):"
@@ -45,18 +46,16 @@ LOGGED = f"""\
 {PEER}QuorumPeer] - Peer state changed: leading - discovery
 {PEER}QuorumPeer] - Peer state changed: leading - synchronization
 {PEER}QuorumPeer] - Peer state changed: leading - broadcast
+[main:ZKDatabase] - Snapshot loaded in 9 ms, highest zxid is 0x0, digest is 1371985504
+{PEER}Learner] - Getting a snapshot from leader 0x100000259
 """.splitlines()
-"""Of a server of 3.8.0, which follows and then leads."""
+"""Of a server of 3.8.0, which follows, leads, and restarts far behind."""
 
 
 def matches(event: EventLines, lines: Iterable[str]) -> list[int]:
     """The numbers of the lines with which the event came."""
-    step, numbers = 0, []
-    for number, line in enumerate(lines):
-        if all(text in line for text in event[step]):
-            step = (step + 1) % len(event)
-            numbers += [number] if step == 0 else []
-    return numbers
+    matcher = EventMatcher(event)
+    return [number for number, line in enumerate(lines) if matcher.feed(line)]
 
 
 def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> None:
@@ -70,6 +69,7 @@ def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> N
         "synchronizing": [9],
         "NEWLEADER acknowledged": [11],
         "serving": [13, 21],
+        "snapshot": [23],
     }
 
 

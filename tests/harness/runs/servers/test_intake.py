@@ -518,3 +518,12 @@ def test_the_index_says_when_lines_appeared_and_which_ops_came_from_them(hosts: 
     assert two.wall is None
     assert one.since < two.since < two.until
     assert before - 10**7 < two.until < hosts.record.now() + 10**7
+
+
+def test_a_snapshot_counts_once_the_cluster_has_formed(tmp_path: Path) -> None:
+    hosts = LocalHosts(tmp_path, "pysyncobj")
+    for host in ("n1", "n2"):
+        hosts.write(host, b'{"at": 1, "did": "vote"}\n', b'{"at": 2, "did": "snapshot"}\n')
+        hosts.listen()
+        hosts.intake.has_formed = True
+    assert (hosts.end().snapshots, [op.process for op in hosts.ops("snapshot")]) == (1, ["n2"])

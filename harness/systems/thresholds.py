@@ -1,0 +1,66 @@
+"""The thresholds among a system's settings, and how `--low-thresholds` lowers them.
+
+The model.  A *threshold* is a whole number at which a system does something rare: it takes a snapshot, trims its log,
+or splits a batch.  A short run never reaches the usual values.  So a system marks each one with the lowest value at
+which it still works, as it marks its `timeouts`.
+
+The rules:
+
+1.  A default of 0 stands for no limit, or for the release's own.  It is lowered like any other.
+2.  A threshold that the user has chosen stays: by its setting, or by an option of the same name in `flags` or `config`.
+3.  So does one whose lowest value contradicts the other settings.
+
+>>> class Raft(SystemSettings, frozen=True):
+...     snapshot_count: Annotated[int, Threshold(lowest=20)] = 10_000
+...     batch: Annotated[int, Threshold(lowest=2)] = 0
+...     flags: str = ""
+>>> lowered(Raft()), lowered(Raft(batch=8)), lowered(Raft(flags="--snapshot-count 500"))
+({'snapshot_count': 20, 'batch': 2}, {'snapshot_count': 20}, {'batch': 2})
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Annotated
+
+import msgspec
+
+from onethrone.harness.systems import extra_options
+from onethrone.harness.systems.interface import SystemSettings
+from onethrone.harness.systems.timeouts import marks
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
+"""The type of a built-in system's threshold.  0 is the default of the release."""
+
+
+@dataclass(frozen=True)
+class Threshold:
+    """Marks a setting that `--low-thresholds` lowers, as in `batch: Annotated[int, Threshold(lowest=2)] = 64`.
+
+    Attributes:
+        lowest: A value that a few seconds of writes reach, and at which the system still keeps its promises.
+    """
+
+    lowest: int
+
+
+def lowered(settings: SystemSettings) -> dict[str, int]:
+    """By the name of each threshold that can be lowered, its lowest value."""
+    defaults, values = type(settings)(), {}
+    for name, mark in marks(settings, Threshold).items():
+        own = getattr(settings, name)
+        stays = own != getattr(defaults, name) or 0 < own <= mark.lowest or _is_extra_option(name, settings)
+        if not stays and not msgspec.structs.replace(settings, **{name: mark.lowest}).problems():
+            values[name] = mark.lowest
+    return values
+
+
+def are_known(settings: SystemSettings) -> bool:
+    """Whether the servers have the thresholds of their settings, which `flags` and `config` may override."""
+    return not any(_is_extra_option(name, settings) for name in marks(settings, Threshold))
+
+
+def _is_extra_option(name: str, settings: SystemSettings) -> bool:
+    options = " ".join(map(str, extra_options.recorded(settings).values()))
+    return name.replace("_", "").lower() in re.sub("[_-]", "", options).lower()
