@@ -32,6 +32,7 @@ MODULES = (
     "promises.leader_history",
     "promises.durability",
     "promises.linearizable_reads",
+    "promises.linearizable",
     "promises.evidence",
     "promises.no_crash",
     "promises.convergence",

@@ -31,7 +31,14 @@ from onethrone.checker.schema import InvalidValue, RunOp
 
 OpClass = Literal["write", "conditional", "connect", "read"]
 
-BUILT_IN: Final[Mapping[str, OpClass]] = {"create": "write", "connect": "connect", "read": "read", "read-all": "read"}
+BUILT_IN: Final[Mapping[str, OpClass]] = {
+    "create": "write",
+    "connect": "connect",
+    "read": "read",
+    "read-all": "read",
+    "append": "conditional",
+    "read-list": "read",
+}
 FINAL_READ: Final = "read-all"
 """Writers rest while a run reads everything back with this op."""
 

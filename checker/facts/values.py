@@ -278,6 +278,17 @@ def dirty(table: Table) -> set[int]:
     return {value for value in vanished if value not in of(table).acknowledged} - lost(table)
 
 
+def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
+    """Yields each final read that listed values more than once, with those values in order.  Raises InvalidValue."""
+    for read in (one.answer for one in final_reads(table) if one.answer.type == "ok"):
+        try:
+            repeated = msgspec.convert((read.more or {}).get("repeated", []), set[int])
+        except msgspec.ValidationError as error:
+            raise InvalidValue(f'"repeated" has to be a list of values: {error}', read.index) from None
+        if written := sorted(value for value in repeated if value in of(table).tried):
+            yield read, written
+
+
 def _missing(table: Table, commits: dict[int, Op]) -> Iterator[Loss]:
     for invoke, answer, _, lacking in final_reads(table):
         if values := [value for value in lacking if commits.get(value, invoke).index < invoke.index]:

@@ -11,12 +11,15 @@ The rules:
 4.  It is unknown if no write was acknowledged, or if a voter has no final read.  With `leader_reads` a voter may refuse
     (`fail`), provided that exactly one server answered.  One that never rejoined after a data fault needs none.
 5.  It is tested only by writes that were acknowledged during a fault, or just before one.
+6.  No final read lists a value twice.  A client may also repeat values, as when its pages overlap.  So this is proof
+    only if most of those writes may have been retried: they got no answer, or a late one.  Otherwise it is unknown.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from statistics import median
 from typing import Any, Final
 
 from onethrone.checker import account
@@ -37,6 +40,8 @@ FRESH_NS: Final = 5_000_000_000
 """A write meets a fault that begins this soon after it.  It may still be only in memory: ext4 commits every 5 s."""
 PROVEN_MAX: Final = 10
 """Maximum number of lost values for which a violation also names the ops that committed them."""
+LATE_FACTOR: Final = 10
+"""An acknowledgement is late if it took more than this many times the median."""
 UNEXPOSED: Final = f"no write was acknowledged during a fault, or in the {FRESH_NS / 1e9:g} s before one"
 
 
@@ -46,6 +51,7 @@ def check(table: Table) -> Result:
     for are_damage in (False, True):
         _add_losses(table, findings, list(_losses(table, are_damage)))
     _add_bad_reads(table, findings)
+    _add_duplicates(table, findings)
     reasons = [*([] if known.acknowledged else [writes.none_acknowledged(table.written)]), *_unread(table)]
     exposed = values.count_exposed(table, known.acknowledged.values(), before_ns=FRESH_NS)
     stats: dict[str, Any] = {
@@ -105,6 +111,24 @@ def _add_bad_reads(table: Table, findings: Findings) -> None:
         text = f"a read returned values that no client wrote: {_listed(sample, total)}"
         has_failed = not table.run.dirty_reads and any(value in values.of(table).failed for value in sample)
         add(GARBAGE_READ, text, op, total, sample[0], "presence" if has_failed else "lines")  # no lost line undoes that
+
+
+def _add_duplicates(table: Table, findings: Findings) -> None:
+    known = values.of(table)
+    for read, repeated in values.repeats(table):
+        took_ns = {value: ok.time - known.tried[value].time for value, ok in known.acknowledged.items()}
+        late_ns = LATE_FACTOR * median(took_ns.values() or [0])
+        retried = [value for value in repeated if took_ns.get(value, FOREVER) > late_ns]
+        write = known.tried[(retried or repeated)[0]]
+        message = (
+            f"{read.server} lists {plural(len(repeated), 'value')} more than once, although each write was sent once: "
+            f"{_listed(repeated, len(repeated))} (op {read.index})"
+        )
+        ops, numbers = [write.index, read.index], {"values": len(repeated), "first": write.value}
+        finding = findings.new(DUPLICATE_WRITE, message, ops, [str(read.server)], read.time, **numbers)
+        doubt = Reason("repeated-values", "the writes were acknowledged promptly, so read_all may just repeat them")
+        causes = damage.causes_of_disorder(table, [read], write.time)
+        findings.append(finding, ["presence"], None if 2 * len(retried) > len(repeated) else doubt, causes)
 
 
 def _aborted(table: Table) -> Iterator[tuple[Op, list[int]]]:
@@ -205,6 +229,15 @@ GARBAGE_READ = ViolationType(
     data_fault_rule="corrupt read",
 )
 
+DUPLICATE_WRITE = ViolationType(
+    code="duplicate-write",
+    severity="critical",
+    title="a write was applied twice",
+    damage=lambda of: f"Applied {plural(int(of.worst.numbers.get('values', 1)), 'write')} more than once",
+    rank=66,
+    extent=by_number("values"),
+)
+
 
 PROMISE = Promise(
     name="durability",
@@ -212,7 +245,7 @@ PROMISE = Promise(
     category="safety",
     check=check,
     per_group=False,
-    violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ),
+    violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ, DUPLICATE_WRITE),
     needs=("clients",),
     stat_labels={
         "creates": "writes sent",

@@ -25,6 +25,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report import list_picture
 from onethrone.harness.report.causes.record import RunRecord
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.clients import ClientRequests
@@ -277,7 +278,8 @@ def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messag
             if line.op is not None and (source := run.logs.line_of(line.op)):
                 run.logs.cite(source)
         ops = [(index, index in run.proofs) for index in violation.ops]
-        rows.append(ViolationRow(number, violation, visible(violation.message), story, ops, lost))
+        picture = list_picture.draw(violation, run.record.proof(violation))
+        rows.append(ViolationRow(number, violation, visible(violation.message), story, ops, lost, picture))
     return rows
 
 

@@ -30,7 +30,14 @@ ERRORS_SHOWN = 8
 """Maximum numbers of different errors that are counted, and that are shown."""
 
 WRITE_OK, READ_OK, UNKNOWN, FAILED, CUSTOM_OK = SERIES = range(5)
-_NAMES = {"create": "writes", "read": "reads", "read-all": "final reads", "connect": "failed connections"}
+_NAMES = {
+    "create": "writes",
+    "read": "reads",
+    "read-all": "final reads",
+    "connect": "failed connections",
+    "append": "appends",
+    "read-list": "reads of lists",
+}
 
 
 class RequestRow(NamedTuple):
@@ -97,7 +104,7 @@ class ClientRequests:
             self._errors[op.error] += 1
         if op.f in ("read-all", "connect"):  # no part of the load
             return
-        ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f == "read" else WRITE_OK
+        ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f in ("read", "read-list") else WRITE_OK
         series = FAILED if op.type == "fail" else UNKNOWN if op.type == "info" else ok
         self._throughput.add(op.time, series)
         if invoke is not None:

@@ -67,6 +67,10 @@ EXPLANATIONS = {
     ),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
     "catching-up": ("A member may still have been catching up.", "Give it more time with [time] collect_s."),
+    "repeated-values": (
+        "A final read lists some values twice.",
+        "If your read_all repeats values, remove the repeats there. To prove a duplicate, claim linearizable.",
+    ),
     "values-lost": ("Reads missed writes that were lost.", "Look at the result of durability."),
     "data-fault": (
         "A fault changed a server's data, and that can explain the damage.",

@@ -26,7 +26,7 @@ from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common.roster import Roster
-from onethrone.harness.report.causes import crashes, elections, leases, reads, surroundings, waits, writes
+from onethrone.harness.report.causes import crashes, elections, leases, lists, reads, surroundings, waits, writes
 from onethrone.harness.report.causes.lines import FAULTS_MAX, Diagnosis, StoryLine, change_line
 from onethrone.harness.report.causes.record import Group, RunRecord
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -51,6 +51,12 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "aborted-read": writes.aborted_read,
     "garbage-read": writes.garbage_read,
     "stale-read": reads.stale_read,
+    "duplicate-write": lists.duplicate,
+    "forked-list": lists.two_orders,
+    "reordered-append": lists.two_orders,
+    "duplicate-append": lists.duplicate,
+    "phantom-append": lists.phantom,
+    "stale-list": lists.stale_list,
     "no-quorum": elections.without_quorum,
     "no-evidence": elections.without_quorum,
     "crash": crashes.crash,

@@ -11,6 +11,7 @@ from onethrone.checker.summary import stat_labels
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.formatting import US, as_dict, format_field, visible
+from onethrone.harness.report.list_picture import ListPicture
 from onethrone.harness.report.story import Story
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
@@ -28,6 +29,7 @@ class ViolationRow(NamedTuple):
     """The index of each op of its proof, and whether the page quotes that op."""
     undelivered: dict[str, Any] | None
     """The messages that were lost during its span, if they are known."""
+    picture: ListPicture | None = None
 
 
 class DamageCard(NamedTuple):

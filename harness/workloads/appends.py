@@ -15,14 +15,19 @@ from __future__ import annotations
 
 import random
 import threading
+import time
+from collections.abc import Callable
 from typing import Any
 
-from onethrone.harness.workloads.interface import ListClient, OperationFailed
+from onethrone.harness.workloads.interface import ListClient, OperationFailed, OutcomeUnknown
 
 ACKNOWLEDGED_MAX, LENGTH_MAX = 16, 64
 READS, EARLIER_READS = 0.4, 0.1
 """The shares of all operations that are reads, and that are reads of an earlier key."""
 EARLIER_KEYS = 3
+FIRST_VALUE = 101
+"""Above `LENGTH_MAX`.  Many clients print the length of a list after an append, which must not pass for the list."""
+CONFLICT = "another client changed the list first"
 
 
 class Appends:
@@ -31,7 +36,7 @@ class Appends:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._key = 1
-        self._last_value = 0
+        self._last_value = FIRST_VALUE - 1
         self._acknowledged = 0
         self._length = 0
         """Number of appends to the current key that have not failed."""
@@ -61,3 +66,25 @@ class Appends:
         with self._lock:
             self._acknowledged += bool(value) and key == self._key
         return [key, value, values]
+
+
+def append_by_cas(
+    value: int, deadline_s: float, read: Callable[[], tuple[bytes, int]], swap: Callable[[bytes, int, float], bool]
+) -> list[int]:
+    """Implements `ListClient.append` on a register with versions, which holds the list as "3 5 7".
+
+    Args:
+        read: Returns the register's data and version.  They may be stale.
+        swap: Writes data if the register still has this version, within these seconds.  Returns whether it did.
+    """
+    deadline = time.monotonic() + deadline_s
+    try:
+        data, version = read()
+        values = [int(word) for word in data.split()]
+    except (OutcomeUnknown, ValueError) as error:  # nothing was written yet
+        raise OperationFailed(str(error)) from None
+    if not value:
+        return values
+    if not swap(b"%s %d" % (data, value), version, deadline - time.monotonic()):
+        raise OperationFailed(CONFLICT)
+    return [*values, value]

@@ -5,6 +5,7 @@ never sent, or if etcd rejected it before proposing anything.  Any other error i
 etcd that has lost its leader responds with "request timed out" to a write that the next leader may still commit.
 
 `read_all` is linearizable.  So is `read`, unless it is *serializable*: the server then answers from its own copy.
+The list 3 is the key `onethrone-lists/3`.  It is read in the same way, and written by a transaction on its version.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error, remaining_s
 from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 
@@ -71,7 +73,7 @@ class EtcdSession(ClientSession):
 
 
 class EtcdRegisters(EtcdSession):
-    """Implements `RegisterClient`."""
+    """Implements `ListClient`."""
 
     def __init__(self, connection: SocketLike, deadline_s: float, *, serializable: bool = False) -> None:
         super().__init__(connection, deadline_s)
@@ -89,6 +91,21 @@ class EtcdRegisters(EtcdSession):
         request = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
         response = self.call("kv/range", request, deadline_s)
         return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
+
+    def append(self, key: int, value: int) -> list[int]:
+        name = {"key": _base64(b"onethrone-lists/%d" % key)}
+
+        def read() -> tuple[bytes, int]:
+            response = self.call("kv/range", {**name, "serializable": self._serializable}, self._deadline_s)
+            (pair,) = response.get("kvs") or [{}]
+            return base64.b64decode(pair.get("value", "")), int(pair.get("version", 0))
+
+        def swap(data: bytes, version: int, deadline_s: float) -> bool:
+            compare = {**name, "target": "VERSION", "result": "EQUAL", "version": version}
+            request = {"compare": [compare], "success": [{"request_put": {**name, "value": _base64(data)}}]}
+            return bool(self.call("kv/txn", request, deadline_s).get("succeeded"))
+
+        return append_by_cas(value, self._deadline_s, read, swap)
 
 
 class _Stream(io.RawIOBase):

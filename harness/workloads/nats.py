@@ -6,19 +6,27 @@ that the server reports, is `OutcomeUnknown`.
 
 Only a stream's leader serves reads, whichever server the session is on.  A server that knows no leader may answer
 `read_all` from its own copy.  We reject such a response, because it may lack values that the other servers have.
+
+The list 3 is the last message with the subject `S4.list.3`.  An append names the sequence number that it expects that
+message to have, as an update in NATS's key-value store does.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import time
 from typing import Any
 
+from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
 from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 from onethrone.harness.workloads.nats_session import USER, NatsError, NatsSession, NoResponders
 
 NOT_FOUND = 10037
 """The code for: the stream has no such message."""
+WRONG_SEQUENCE = 10071
+"""The code for: the subject's last message is not the expected one."""
 
 
 class NatsClients:
@@ -38,7 +46,7 @@ class NatsClients:
 
 
 class NatsRegisters(ClientSession):
-    """Implements `RegisterClient`."""
+    """Implements `ListClient`."""
 
     def __init__(self, connection: SocketLike, session: NatsSession, streams: int, deadline_s: float) -> None:
         super().__init__(connection, deadline_s)
@@ -47,15 +55,39 @@ class NatsRegisters(ClientSession):
 
     def write(self, value: int) -> None:
         response = self._request(f"{self._stream(value)}.{value}", {"value": value}, self._deadline_s)
-        if "seq" not in response:
-            raise self._fail(_error_text(response))
+        self._check_acknowledged(response)
 
     def read(self, value: int) -> int | None:
-        stream = self._stream(value)
-        body = {"last_by_subj": f"{stream}.{value}"}
+        message = self._last_message(f"{self._stream(value)}.{value}")
+        return _value(message["subject"]) if message else None
+
+    def append(self, key: int, value: int) -> list[int]:
+        subject = f"{self._stream(key)}.list.{key}"
+
+        def read() -> tuple[bytes, int]:
+            if not (message := self._last_message(subject)):
+                return b"", 0
+            return json.loads(base64.b64decode(message["data"]))["list"].encode(), message["seq"]
+
+        def swap(data: bytes, sequence: int, deadline_s: float) -> bool:
+            header = f"Nats-Expected-Last-Subject-Sequence: {sequence}"
+            response = self._request(subject, {"list": data.decode()}, deadline_s, header)
+            if response.get("error", {}).get("err_code") == WRONG_SEQUENCE:
+                return False
+            self._check_acknowledged(response)
+            return True
+
+        return append_by_cas(value, self._deadline_s, read, swap)
+
+    def _check_acknowledged(self, response: dict[str, Any]) -> None:
+        if not response.get("seq"):  # an error comes with the sequence number 0
+            raise self._fail(_error_text(response))
+
+    def _last_message(self, subject: str) -> dict[str, Any] | None:
+        stream, body = subject.partition(".")[0], {"last_by_subj": subject}
         response = self._request(f"$JS.API.STREAM.MSG.GET.{stream}", body, self._deadline_s)
         if "message" in response:
-            return _value(response["message"]["subject"])
+            return dict(response["message"])
         if response.get("error", {}).get("err_code") == NOT_FOUND:
             return None
         raise OperationFailed(_error_text(response))
@@ -78,13 +110,13 @@ class NatsRegisters(ClientSession):
             part = response["state"].get("subjects") or {}
             subjects.update(part)
             if not part or len(subjects) >= response.get("total", 0):
-                return [_value(subject) for subject in subjects]
+                return [_value(subject) for subject in subjects if ".list." not in subject]
 
-    def _request(self, subject: str, body: dict[str, Any], deadline_s: float) -> dict[str, Any]:
+    def _request(self, subject: str, body: dict[str, Any], deadline_s: float, header: str = "") -> dict[str, Any]:
         """Raises `OperationFailed` or `OutcomeUnknown`."""
         self._check_usable()
         try:
-            return self._session.request_json(subject, body, deadline_s)
+            return self._session.request_json(subject, body, deadline_s, header)
         except NoResponders as error:
             raise OperationFailed(str(error)) from None
         except (OSError, EOFError, NatsError) as error:

@@ -51,12 +51,18 @@ class NatsSession:
         while self._line() != b"PONG":
             pass
 
-    def request(self, subject: str, body: bytes, deadline_s: float) -> bytes:
+    def request(self, subject: str, body: bytes, deadline_s: float, header: str = "") -> bytes:
         """Send a request, and return the response.  Raises NoResponders, OSError or NatsError."""
         self._deadline = time.monotonic() + deadline_s
         self._requests += 1
         inbox = b"%s.%d" % (self._inbox, self._requests)
-        self._send(b"PUB %s %s %d\r\n%s\r\n" % (subject.encode(), inbox, len(body), body))
+        if header:
+            head = f"NATS/1.0\r\n{header}\r\n\r\n".encode()
+            self._send(
+                b"HPUB %s %s %d %d\r\n%s\r\n" % (subject.encode(), inbox, len(head), len(head + body), head + body)
+            )
+        else:
+            self._send(b"PUB %s %s %d\r\n%s\r\n" % (subject.encode(), inbox, len(body), body))
         while True:
             recipient, head, message = self._message()
             if recipient != inbox:  # a late response to an earlier request
@@ -65,10 +71,10 @@ class NatsSession:
                 raise NoResponders(f"no responders for {subject}")
             return message
 
-    def request_json(self, subject: str, body: dict[str, Any], deadline_s: float) -> dict[str, Any]:
+    def request_json(self, subject: str, body: dict[str, Any], deadline_s: float, header: str = "") -> dict[str, Any]:
         """Like `request`, for a body and a response that are JSON objects."""
         try:
-            response = json.loads(self.request(subject, json.dumps(body).encode() if body else b"", deadline_s))
+            response = json.loads(self.request(subject, json.dumps(body).encode() if body else b"", deadline_s, header))
         except (ValueError, RecursionError):
             response = None
         if not isinstance(response, dict):

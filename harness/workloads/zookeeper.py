@@ -4,7 +4,7 @@ The model.  A call raises `OperationFailed` if the request was never sent, or if
 had no effect.  It raises `OutcomeUnknown` if the request was sent and no definite response arrived in time.  The
 session is then unusable, because a late response would be mistaken for that of another request.
 
-A register is a znode: the value 7 is `/onethrone/0000000007`, which holds "7".
+A register is a znode: the value 7 is `/onethrone/0000000007`, which holds "7".  The list 3 is `/onethrone/list-3`.
 
 The rules:
 
@@ -31,12 +31,13 @@ import struct
 import time
 from dataclasses import dataclass
 
+from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
 
-CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, RECONFIG, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, 16, -11
+CREATE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, SYNC, PING, RECONFIG, CLOSE_SESSION = 1, 3, 4, 5, 8, 9, 11, 16, -11
 
-OK, NO_NODE, NODE_EXISTS = 0, -101, -110
+OK, NO_NODE, BAD_VERSION, NODE_EXISTS = 0, -101, -103, -110
 
 _ERROR_NAMES = {
     -1: "SystemError",
@@ -51,6 +52,7 @@ _ERROR_NAMES = {
     -14: "ReconfigInProgress",
     NO_NODE: "NoNode",
     -102: "NoAuth",
+    BAD_VERSION: "BadVersion",
     NODE_EXISTS: "NodeExists",
     -112: "SessionExpired",
     -114: "InvalidACL",
@@ -60,7 +62,9 @@ _ERROR_NAMES = {
     -127: "ThrottledOp",
 }
 
-_SURELY_NOT_DONE = frozenset({-5, -6, -8, -13, -14, NO_NODE, -102, NODE_EXISTS, -112, -114, -118, -119, -123, -127})
+_SURELY_NOT_DONE = frozenset(
+    {-5, -6, -8, -13, -14, NO_NODE, -102, BAD_VERSION, NODE_EXISTS, -112, -114, -118, -119, -123, -127}
+)
 """Codes after which a request has changed nothing: the others (and codes not known here) leave it open."""
 
 PING_XID, WATCH_XID = -2, -1
@@ -124,6 +128,29 @@ class ZooKeeperClient(ClientSession):
         reply = self._call(GET_DATA, _string(path) + b"\0", deadline_s)
         return self._one_buffer(reply)
 
+    def append(self, path: str, value: int) -> list[int]:
+        """`ListClient.append` on a node, by compare-and-set on its version."""
+
+        def swap(data: bytes, version: int, deadline_s: float) -> bool:
+            if version < 0:
+                self.create(path, data, deadline_s)
+            else:
+                self._call(SET_DATA, _string(path) + _buffer(data) + struct.pack(">i", version), deadline_s)
+            return True  # a conflict has raised NodeExists or BadVersion
+
+        return append_by_cas(value, self._deadline_s, lambda: self._versioned_data(path), swap)
+
+    def _versioned_data(self, path: str) -> tuple[bytes, int]:
+        """The version is -1 if there is no such node."""
+        try:
+            reply = self._call(GET_DATA, _string(path) + b"\0", None)
+        except OperationFailed as error:
+            if error.code == NO_NODE:
+                return b"", -1
+            raise
+        data = self._one_buffer(reply)
+        return data, self._stat(reply[4 + len(data) :]).version
+
     def exists(self, path: str, deadline_s: float | None = None) -> ZnodeStat | None:
         """The node's stat, or None when there is no such node."""
         try:
@@ -132,6 +159,9 @@ class ZooKeeperClient(ClientSession):
             if error.code == NO_NODE:
                 return None
             raise
+        return self._stat(reply)
+
+    def _stat(self, reply: bytes) -> ZnodeStat:
         if len(reply) < 36:
             raise self._fail(f"a stat of {len(reply)} bytes")
         czxid, mzxid, _, _, version = struct.unpack_from(">qqqqi", reply)
@@ -288,7 +318,7 @@ class ZooKeeperClients:
 
 
 class ZooKeeperRegisters:
-    """Implements `RegisterClient`."""
+    """Implements `ListClient`."""
 
     def __init__(self, client: ZooKeeperClient, *, sync: bool = False) -> None:
         self._client = client
@@ -320,6 +350,11 @@ class ZooKeeperRegisters:
                 return []
             raise
         return [int(name) for name in names if name.isdigit()]
+
+    def append(self, key: int, value: int) -> list[int]:
+        if self._sync and not value:
+            self._client.sync(ROOT)
+        return self._client.append(f"{ROOT}/list-{key}", value)
 
     def close(self) -> None:
         self._client.close()

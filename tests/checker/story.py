@@ -125,6 +125,12 @@ class Story:
         self.add(2, "invoke", "read-all", at=at, server=server)
         self.add(2, "ok", "read-all", ranges, at=at + 0.01, server=server)
 
+    def append(self, value: int, answer: list[int] | str, server: str, at: float) -> None:
+        """A call on list 1.  The answer is the list, or the type of an op without one."""
+        f, is_ok = "append" if value else "read-list", isinstance(answer, list)
+        self.add(4, "invoke", f, [1, value, None], at=at, server=server)
+        self.add(4, "ok" if is_ok else answer, f, [1, value, answer if is_ok else None], at=at + 0.01, server=server)
+
     def end(self, at: float, **fields: Any) -> None:
         streams = {host: {"sent": 10, "received": 10} for host in self.hosts}
         self.add("controller", "info", "end", {"complete": True, "streams": streams} | fields, at=at)

@@ -60,7 +60,7 @@ def test_a_system_that_0_1_could_not_judge_by_best_history_is_judged_by_neither_
     story.entries[0][2].value["unjudged"] = ["best-history"]
     verdict = story.check(tmp_path)
     unjudged = [r.name for r in verdict.results if not r.judged and r.name not in ("votes", "stored")]
-    assert unjudged == ["leader-history", "durability", "linearizable-reads"]
+    assert unjudged == ["leader-history", "durability", "linearizable-reads", "linearizable"]
 
 
 @pytest.mark.parametrize(

@@ -52,6 +52,7 @@ def test_they_agree_on_random_histories(histories: str, answers: Answers) -> Non
 
 def test_most_answers_are_exact(answers: Answers) -> None:
     given = {name: [of[name] for of in answers.values() if name in of] for name in JUDGES | LEASE_JUDGES}
+    del given["linearizable"]  # `random_lists` has its histories
     shares = {name: mean(len(answer) == 1 for answer in some) for name, some in given.items()}
     assert mean(shares.values()) > 0.75, shares
 

@@ -36,6 +36,7 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
             "without_write_from_s": 2.4,
         },
         "linearizable-reads": {},
+        "linearizable": {},
         "evidence": {"leaderships": 2},
         "convergence": {
             "bound_s": 3.2,

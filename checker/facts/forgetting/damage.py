@@ -9,6 +9,7 @@
 
 A read may miss a write because of a breach, or because its own server forgot the write and has not reported a sync.  A
 breach after which a final read lacks such a write counts as forked.  A custom promise is excused after any breach.
+So is a list, and also while any server is corrupt, since clients write back what they have read.
 
 The first rule leaves a promise valid.  All other damage makes it unknown, since a bug could hide behind it.  It is also
 damage, and breaks nothing, if a server refuses its changed data or never rejoins.
@@ -160,6 +161,17 @@ def causes_of_loss(table: Table, read: Op, value: int) -> list[Change]:
         for final, written in _oldest_losses(table):
             causes += _own_loss(group, final, written) if final.server == read.server else []
     return causes
+
+
+def causes_of_disorder(table: Table, proof: list[Op], written: int) -> list[Change]:
+    """Returns the changes that explain why clients' ops contradict each other, about data written from this time on."""
+    causes, time, servers = [], max(op.time for op in proof), {op.server for op in proof}
+    for group in table.groups.values() if changes(table) else ():
+        diverged = [(final, since) for final, since in _oldest_losses(table) if final.server in servers]
+        for read, since in [*((op, written) for op in proof), *diverged]:
+            causes += _own_loss(group, read, since)
+        causes += _of_breaches(group, time) + [one for one in changes(group) if written <= one.corrupt_until]
+    return [cause for cause in causes if cause.back <= time]
 
 
 def _own_loss(table: Table, read: Op, written: int) -> list[Change]:

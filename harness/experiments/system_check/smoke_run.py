@@ -18,6 +18,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
+from onethrone.checker.promises.linearizable import TRIES_MIN
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.files import temporary_folder
@@ -144,6 +145,9 @@ def check_clients(ops: Sequence[Op], hosts: Sequence[str]) -> Iterator[Finding]:
     if outcomes["unwritten"]:
         yield _check_unwritten_reads(outcomes["unwritten"])
     yield from _check_final_reads(outcomes["read-all"], acknowledged, hosts)
+    for f, subject in (("append", "append"), ("read-list", "read of a list")):
+        if f in outcomes:
+            yield _check_lists(f, subject, outcomes[f])
 
 
 def _errors(ops: Sequence[Op]) -> tuple[str, ...]:
@@ -188,6 +192,16 @@ def _check_unwritten_reads(reads: Sequence[Op]) -> Finding:
     if not results:
         return Finding("Clients", "problem", "missing-fails", subject, "it failed everywhere", remedy, _errors(reads))
     return Finding("Clients", "ok", "missing-works", subject, "it found nothing")
+
+
+def _check_lists(f: str, subject: str, answers: Sequence[Op]) -> Finding:
+    if count := sum(op.type == "ok" for op in answers):
+        return Finding("Clients", "ok", f"{f}-works", subject, f"{count} of {len(answers)} succeeded")
+    remedy = "For linearizable, `append KEY VALUE` adds to a list and returns it. With the value 0, it only returns it."
+    level: Level = "problem" if len(answers) >= TRIES_MIN else "note"  # followers may refuse
+    return Finding(
+        "Clients", level, f"{f}-fails", subject, f"none of {len(answers)} succeeded", remedy, _errors(answers)
+    )
 
 
 def _check_final_reads(reads: Sequence[Op], acknowledged: set[int], hosts: Sequence[str]) -> Iterator[Finding]:
@@ -410,4 +424,5 @@ def _check_unclaimed(result: Result, lacks: str) -> Finding:
     took_s = _measured_s(result)
     claim = "always" if took_s is None else f"{max(5, math.ceil(2 * MARGIN * took_s))}s"
     remedy = f'If your system promises it, add {result.name} = "{claim}" to [claims].'
+    remedy += " The client then has to answer `append`." * ("appends" in catalog.promises()[result.name].needs)
     return Finding("Promises", "note", "could-claim", result.name, "not claimed, but it could be judged", remedy)

@@ -36,7 +36,7 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     elif violation.leader is not None:
         why, context, inferred = _deposed(group, host, violation.leader, invoke.time)
     else:
-        why, context, inferred = _behind(group, host, committed_at, invoke.time)
+        why, context, inferred = behind(group, host, committed_at, invoke.time)
     if mode := group.run.read_mode:
         why = f"With the read mode {mode}, {why}"
     return Diagnosis(why, [*lines, *context], (committed_at, max(invoke.time, violation.time)), inferred)
@@ -70,7 +70,8 @@ def _deposed(group: Group, host: str, successor: str, read_at: int) -> _Reasonin
     return why, lines, False
 
 
-def _behind(group: Group, host: str, committed_at: int, read_at: int) -> _Reasoning:
+def behind(group: Group, host: str, committed_at: int, read_at: int) -> _Reasoning:
+    """Why a server's copy lacked a write when it was read."""
     word, state = group.words.leader, group.state_at(host, read_at)
     own = group.leadership_at(read_at, host) if state is not None and state.role == "LEADING" else None
     if own is not None and own.since > committed_at:

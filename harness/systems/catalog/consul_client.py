@@ -1,8 +1,9 @@
 """The client of consul.toml.  It runs on a server's host, and talks to that server, which forwards to the leader.
 
-python3 client.py READS     answer "write 7", "read 7" and "read_all", line by line
+python3 client.py READS     answer "write 7", "read 7", "append 3 7" and "read_all", line by line
 """
 
+import base64
 import contextlib
 import http.client
 import json
@@ -17,9 +18,9 @@ FIRST_READ_S = 2
 server = http.client.HTTPConnection("127.0.0.1", 8500, timeout=FIRST_READ_S)
 
 
-def request(method: str, path: str) -> Any:
+def request(method: str, path: str, data: str = "") -> Any:
     """Send one request to this server.  Returns the decoded response, or None if there is no such key."""
-    server.request(method, f"/v1/{path}")
+    server.request(method, f"/v1/{path}", data or None)
     response = server.getresponse()
     body = response.read().decode()
     if response.status not in (200, 404):
@@ -43,7 +44,23 @@ def catch_up() -> None:
         time.sleep(0.05)
 
 
-def answer(reads: str, operation: str, value: str = "") -> list[str]:
+def append(reads: str, key: str, value: str) -> list[str]:
+    """Read the list, and write it back with the value by check-and-set."""
+    try:
+        (entry,) = request("GET", f"kv/lists/{key}?{reads}") or [{"Value": "", "ModifyIndex": 0}]
+    except (OSError, http.client.HTTPException) as error:
+        server.close()
+        return ["fail", *str(error).split()]
+    values = base64.b64decode(entry["Value"]).decode().split()
+    if value == "0":
+        return ["ok", *values]
+    swapped = request("PUT", f"kv/lists/{key}?cas={entry['ModifyIndex']}", " ".join([*values, value]))
+    return ["ok", *values, value] if swapped else ["fail", "another client changed the list first"]
+
+
+def answer(reads: str, operation: str, value: str = "", *more: str) -> list[str]:
+    if operation == "append":
+        return append(reads, value, *more)
     if operation == "write":
         return ["ok"] if request("PUT", f"kv/values/{value}") else ["info", "not acknowledged"]
     if operation == "read":
@@ -62,7 +79,7 @@ def serve(reads: str) -> None:
         except (OSError, http.client.HTTPException) as error:
             server.close()
             # A write that was sent may commit, even after "leadership lost".
-            in_doubt = line.startswith("write") and not isinstance(error, ConnectionRefusedError)
+            in_doubt = line.startswith(("write", "append")) and not isinstance(error, ConnectionRefusedError)
             print("info" if in_doubt else "fail", *str(error).split(), flush=True)
         if server.timeout:  # later reads may wait for a paused server
             server.close()

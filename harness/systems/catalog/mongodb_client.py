@@ -1,6 +1,6 @@
 """The client of mongodb.toml.  It runs on a server's host, and talks to that server.
 
-python3 client.py serve W CONCERN PREFERENCE    answer "write 7", "read 7" and "read_all", line by line
+python3 client.py serve W CONCERN PREFERENCE    answer "write 7", "read 7", "append 3 7" and "read_all", line by line
 python3 client.py initiate TIMEOUT_S MEMBER...  create the replica set
 python3 client.py step_down                     ask this server to stop being the primary
 python3 client.py reconfigure ACTION MEMBER     add, add_learner, promote or remove one member
@@ -25,21 +25,29 @@ def connect(member: str) -> MongoClient:
 server = connect("127.0.0.1")
 
 
-def write(value: int, w: str) -> str:
+def write(w: str, key: int, value: int = 0) -> str:
+    """Insert a document, or append the value to its list."""
     if not server.admin.command("hello")["isWritablePrimary"]:
         return "fail not the primary"  # certain, because the write was never sent
-    concern = WriteConcern(int(w) if w.isdigit() else w)
-    server.test.get_collection("values", write_concern=concern).insert_one({"_id": value})
-    return "ok"
+    database = server.get_database("test", write_concern=WriteConcern(int(w) if w.isdigit() else w))
+    if not value:
+        database.values.insert_one({"_id": key})
+        return "ok"
+    push = {"$push": {"list": value}}
+    return ok(database.lists.find_one_and_update({"_id": key}, push, upsert=True, return_document=True)["list"])
 
 
-def read(value: int, concern: str, preference: str) -> str:
+def read(collection: str, key: int, concern: str, preference: str) -> str:
     """This sends the command itself, because `find_one` ignores the preference `primary` on a direct connection."""
     options = {"readConcern": {"level": concern}, "$readPreference": {"mode": preference}}
-    response = server.test.command({"find": "values", "filter": {"_id": value}, **options}, check=False)
+    response = server.test.command({"find": collection, "filter": {"_id": key}, **options}, check=False)
     if not response["ok"]:
         return f"fail {response['codeName']}"
-    return f"ok {value}" if response["cursor"]["firstBatch"] else "ok"
+    return ok([value for document in response["cursor"]["firstBatch"] for value in document.get("list", [key])])
+
+
+def ok(values: list[int]) -> str:
+    return " ".join(["ok", *map(str, values)])
 
 
 def read_all() -> str:
@@ -48,19 +56,21 @@ def read_all() -> str:
         marker = primary.test.get_collection("markers", write_concern=WriteConcern("majority")).insert_one({})
     while not server.test.markers.find_one(marker.inserted_id):
         time.sleep(0.05)
-    return " ".join(["ok", *(str(document["_id"]) for document in server.test.values.find())])
+    return ok([document["_id"] for document in server.test.values.find()])
 
 
 def serve(w: str, read_concern: str, read_preference: str) -> None:
-    for operation, *value in map(str.split, sys.stdin):
+    for operation, *words in map(str.split, sys.stdin):
+        numbers, collection = list(map(int, words)), "lists" if operation == "append" else "values"
+        is_write = operation in ("write", "append") and numbers[-1] > 0
         try:
-            if operation == "write":
-                print(write(int(*value), w), flush=True)
+            if is_write:
+                print(write(w, *numbers), flush=True)
             else:
-                print(read(int(*value), read_concern, read_preference) if value else read_all(), flush=True)
+                print(read(collection, numbers[0], read_concern, read_preference) if words else read_all(), flush=True)
         except PyMongoError as error:
             # A write that was sent may have reached the next primary, whatever the error says.
-            outcome = "info" if operation == "write" else "fail"
+            outcome = "info" if is_write else "fail"
             print(outcome, *str(error).partition(", full error")[0].split(), flush=True)
 
 

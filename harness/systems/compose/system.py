@@ -280,6 +280,8 @@ class ComposeSystem(TomlSystem):
             result = attached.only_reported(result, {"standing leader"}, f"no bound is known: {why}")
         if profile.clients is None:
             result = attached.only_reported(result, {"clients"}, self._assumed.no_clients or "there are no [clients]")
+        if self._file.clients is not None:
+            result = attached.only_reported(result, {"appends"}, "the file does not claim it for its [clients]")
         by_name = {claim.promise: claim for claim in result}
         by_name |= {name: claims.claim_of(self._file, name) for name in self._file.claims}
         return [claim for name, claim in by_name.items() if catalog.claimed_as(name) == name]

@@ -113,6 +113,7 @@ class Etcd:
             ),
             PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
             PromiseClaim("linearizable-reads"),
+            PromiseClaim("linearizable"),
             *(
                 PromiseClaim(name, "reported", why=not_logged)
                 for name in ("evidence", "leader-history", "votes", "stored")

@@ -111,6 +111,7 @@ class Nats:
                 f"3 elections of 9 s each + {settings.reconnect_s:g} s until a connection that was cut works again",
             ),
             PromiseClaim("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
+            PromiseClaim("linearizable"),
             PromiseClaim(
                 "leader-history", "reported", why="NATS's log does not say how long the voters' histories are"
             ),

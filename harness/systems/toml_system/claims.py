@@ -100,6 +100,10 @@ def _unmet_needs(file: SystemFile, promise: Promise) -> list[str]:
             "needs [stored] and [patterns] that both show epochs, or both show votes",
         ),
         "clients": (file.clients is not None, "needs [clients], to write and read values"),
+        "appends": (
+            file.clients is None or bool(file.clients.command or file.clients.append),
+            "needs [clients] append, to add a value to a list",
+        ),
         "standing leader": (file.standing_leader, "needs a standing leader, and the file says standing_leader = false"),
         "step-downs": (
             bool(file.sources("no_leader", "steps_down")),

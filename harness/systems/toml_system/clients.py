@@ -8,6 +8,8 @@ Anything else has an unknown outcome, because a misread answer would accuse the 
     read 7: found         ok 7                   7
     read 7: not found     ok                     nothing, and nothing unusual on stderr
     read_all              ok 1 2 3               the values
+    append 3 7: done      ok 5 7, or ok          the list, with 7
+    append 3 0            ok 5 7                 the list
     it did not happen     fail REASON            (an exit code in `not_written`)
 """
 
@@ -68,10 +70,10 @@ class CommandClients:
 
 
 class _HostSession(ClientSession):
-    def _exchange(self, operation: str, value: int, within_s: float, transit_s: float = 0.0) -> Response:
+    def _exchange(self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0) -> Response:
         """Raises `OperationFailed` or `OutcomeUnknown`."""
         self._check_usable()
-        request = json.dumps({"do": operation, "value": value, "within_s": within_s}).encode()
+        request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s}).encode()
         try:
             line = self._exchange_line(request, within_s + transit_s, _RESPONSE_BYTES_MAX)
             return msgspec.convert(json.loads(line), Response)
@@ -80,7 +82,7 @@ class _HostSession(ClientSession):
 
 
 class DriverRegisters(_HostSession):
-    """Implements `RegisterClient` with a long-lived process."""
+    """Implements `ListClient` with a long-lived process."""
 
     def open(self) -> None:
         """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
@@ -99,16 +101,19 @@ class DriverRegisters(_HostSession):
     def read_all(self, deadline_s: float) -> list[int]:
         return self._call("read_all", 0, deadline_s)
 
-    def _call(self, operation: str, value: int, deadline_s: float) -> list[int]:
+    def append(self, key: int, value: int) -> list[int]:
+        return self._call("append", value, self._deadline_s, key)
+
+    def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> list[int]:
         """The values after `ok`.  Raises `OperationFailed` or `OutcomeUnknown`."""
-        response = self._exchange(operation, value, deadline_s)
+        response = self._exchange(operation, value, deadline_s, key=key)
         if response.error:
             raise self._fail(_excerpt(response.error, 2 * QUOTED_MAX))
         outcome, *words = response.stdout.split() or [""]
         if outcome in ("fail", "info"):
             reason = _excerpt(" ".join(words)) or "no reason given"
             raise OperationFailed(reason) if outcome == "fail" else self._fail(reason)
-        if operation == "read_all":
+        if operation in ("read_all", "append"):
             fits, expected = all(map(_NUMBER.fullmatch, words)), "`ok` and the values"
         else:
             fits, expected = words in ([], [str(value)]), "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
@@ -121,7 +126,7 @@ class DriverRegisters(_HostSession):
 
 
 class CommandRegisters(_HostSession):
-    """Implements `RegisterClient` with one command for each operation.
+    """Implements `ListClient` with one command for each operation.
 
     `warnings` is shared by all sessions.  It holds what the last successful read printed on stderr, without numbers.
     """
@@ -140,17 +145,31 @@ class CommandRegisters(_HostSession):
 
     def read(self, value: int) -> int | None:
         response = self._call("read", value, self._deadline_s)
-        warning = _NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]
         if response.stdout.strip():
             if set(parse_values(response.stdout) or ()) != {value}:
                 raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, not {value} or nothing")
-            if warning not in self._warnings:
+            if (warning := _warning(response)) not in self._warnings:
                 self._warnings.clear()
                 self._warnings.add(warning)
             return value
-        if warning and warning not in self._warnings:  # a pipeline exits with 0 when its first command fails
-            raise self._fail(f"`read` exited with 0, but printed on stderr: {_excerpt(response.stderr)}")
+        self._check_stderr("read", response)
         return None
+
+    def append(self, key: int, value: int) -> list[int]:
+        response = self._call("append", value, self._deadline_s, key)
+        values = parse_values(response.stdout)
+        if values is None or (value and value not in values):  # of `push; print`, only the second may have worked
+            raise self._fail(
+                f"`append` printed {_excerpt(response.stdout)!r}, not the list{' with the value' * bool(value)}"
+            )
+        if not values:
+            self._check_stderr("append", response)
+        return values
+
+    def _check_stderr(self, operation: str, response: Response) -> None:
+        """A pipeline prints nothing, and exits with 0, when its first command fails."""
+        if (warning := _warning(response)) and warning not in self._warnings:
+            raise self._fail(f"`{operation}` exited with 0, but printed on stderr: {_excerpt(response.stderr)}")
 
     def read_all(self, deadline_s: float) -> list[int]:
         stdout = self._call("read_all", 0, deadline_s).stdout
@@ -160,9 +179,9 @@ class CommandRegisters(_HostSession):
             raise self._fail(f"`read_all` printed {_excerpt(stray)!r}, not only values")
         return values
 
-    def _call(self, operation: str, value: int, deadline_s: float) -> Response:
+    def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> Response:
         """Run a command that has to exit with 0.  Raises `OperationFailed` or `OutcomeUnknown`."""
-        response = self._exchange(operation, value, deadline_s)
+        response = self._exchange(operation, value, deadline_s, key=key)
         if response.code == 0:
             return response
         reason = _excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
@@ -185,6 +204,10 @@ def parse_values(output: str) -> list[int] | None:
             return None
         values += [int(key[1]) for key in keys if key]
     return values if values or not words else None
+
+
+def _warning(response: Response) -> str:
+    return _NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]
 
 
 def _excerpt(text: str, length: int = 200) -> str:

@@ -40,7 +40,7 @@ if TYPE_CHECKING or __package__:
 else:
     from commands_on_host import OUTPUT_MAX, Commands
 
-OPERATIONS = ("write", "read", "read_all")
+OPERATIONS = ("write", "read", "read_all", "append")
 READ_ALL_MAX = 16 << 20
 """Maximum number of bytes that `read_all` may print."""
 STDERR_MAX = 4 << 20
@@ -269,7 +269,7 @@ class Session:
                 raise ValueError(operation)
             call = self._ask_driver if self._pool else self._run_command
             bytes_max = READ_ALL_MAX if operation == "read_all" else OUTPUT_MAX
-            return call(operation, int(request["value"]), within_s, bytes_max)
+            return call(operation, int(request.get("key", 0)), int(request["value"]), within_s, bytes_max)
         except NoAnswer as error:
             return {"error": str(error)}
 
@@ -281,16 +281,17 @@ class Session:
             return {"starting": True}
         return {"code": 0, "stdout": "", "stderr": ""}
 
-    def _run_command(self, operation: str, value: int, within_s: float, bytes_max: int) -> Response:
+    def _run_command(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
         command = self._commands.config["clients"][operation].replace("{value}", str(value))
+        command = command.replace("{key}", str(key)) if operation == "append" else command
         with contextlib.closing(Client(self._commands, command)) as client:
             return client.run(within_s, bytes_max, self._connection)
 
-    def _ask_driver(self, operation: str, value: int, within_s: float, bytes_max: int) -> Response:
+    def _ask_driver(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
         driver, self._driver = self._driver, None
         if driver is None:
             raise NoAnswer("the session is not open")
-        request = operation if operation == "read_all" else f"{operation} {value}"
+        request = {"read_all": operation, "append": f"append {key} {value}"}.get(operation, f"{operation} {value}")
         try:
             answer = driver.ask(request, within_s, bytes_max, self._connection)
             if _is_definite(answer, operation, value):
@@ -304,7 +305,7 @@ class Session:
 def _is_definite(answer: str, operation: str, value: int) -> bool:
     """Whether this is `fail`, or an `ok` that fits the request."""
     words = answer.split()
-    fits = operation == "read_all" or words[1:] in ([], [str(value)])
+    fits = operation in ("read_all", "append") or words[1:] in ([], [str(value)])
     return words[:1] == ["fail"] or (words[:1] == ["ok"] and fits)
 
 

@@ -146,6 +146,7 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
     """
     for path, text in _texts(document, ()):
         known = [*settings, *BUILT_IN, *(OF_MEMBER if path[0] == "membership" else ())]
+        known += ["key"] if path == ("clients", "append") else []
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)
             if close or name == "version" or path in (("start",), ("membership", "start")):

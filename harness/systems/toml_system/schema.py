@@ -323,7 +323,9 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
     for key in ("write", "read", "read_all"):
         if not clients.command and not getattr(clients, key):
             yield Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
-    for key in ("write", "read", "read_all", "not_written"):
+    if clients.append and not ("{key}" in clients.append and "{value}" in clients.append):
+        yield Problem("clients", "append", "needs {key} and {value}; if a setting is named key, rename it")
+    for key in ("write", "read", "read_all", "append", "not_written"):
         if clients.command and getattr(clients, key):
             yield Problem("clients", key, "has no effect beside command, which answers all requests; remove one")
 

@@ -121,7 +121,7 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """The clients' commands, which run on the host of the server that they query.  `{value}` is an integer."""
 
     command: str = ""
-    """A long-lived process that answers a line for each request.  It replaces `write`, `read` and `read_all`."""
+    """A long-lived process that answers a line for each request.  It replaces the commands below."""
     read_mode: str = ""
     """What the system calls the way in which the clients read, for the report."""
     committed_reads: bool = False
@@ -129,6 +129,8 @@ class ClientsTable(msgspec.Struct, frozen=True):
     write: str = ""
     read: str = ""
     read_all: str = ""
+    append: str = ""
+    """For `linearizable`: appends `{value}`, unless it is 0, to the list `{key}`, and prints the list."""
     not_written: tuple[int, ...] = ()
     """Exit codes that mean the server refused, and did nothing.  Other failures have an unknown outcome."""
     port: Port = 7099

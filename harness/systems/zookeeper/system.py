@@ -104,6 +104,7 @@ class ZooKeeper:
             "zookeeper",
             (
                 *self._settings.bounds(),
+                PromiseClaim("linearizable"),
                 PromiseClaim(
                     "evidence", "reported", why="ZooKeeper's log does not say which epoch a follower acknowledged with"
                 ),

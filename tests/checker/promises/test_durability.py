@@ -229,3 +229,19 @@ def test_with_dirty_reads_a_final_read_may_lack_what_is_acknowledged_meanwhile(t
     story.add(7, "ok", "create", 9, at=8.5, server="n2")
     story.add(9, "ok", "read-all", [[1, 5]], at=8.6, server="n1")
     assert checked(story, tmp_path)[0].valid is True
+
+
+@pytest.mark.parametrize(
+    ("repeated", "valid"), [([4], False), ([6], False), ([2], "unknown"), ([2, 4], "unknown"), ([], True)]
+)
+def test_a_value_that_is_listed_twice_convicts_if_its_write_may_have_been_retried(
+    repeated: list[int], valid: object, tmp_path: Path
+) -> None:
+    story = good()  # 4 got no answer
+    story.add(7, "invoke", "create", 6, at=2.1, server="n1")
+    story.add(7, "ok", "create", 6, at=2.9, server="n1")
+    for op in (op for op in story.ops if (op.f, op.type) == ("read-all", "ok")):
+        op.value, op.more = [[1, 6]], {"repeated": repeated}
+    verdict = story.check(tmp_path)
+    assert verdict.valid == valid
+    assert {one.code for one in verdict.violations} <= {"duplicate-write"}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.checker.referee import exits, leases, liveness, safety, values
+from tests.checker.referee import exits, leases, lists, liveness, safety, values
 from tests.checker.referee.answers import BROKEN, IN_DOUBT, NOT_BROKEN, OPEN, Answer, doubted, worst
 from tests.checker.referee.case import Case, read
 from tests.checker.referee.faults import faults, with_effect
@@ -21,6 +21,7 @@ JUDGES = {
     "leader-history": safety.leader_history,
     "durability": values.durability,
     "linearizable-reads": values.linearizable_reads,
+    "linearizable": lists.linearizable,
     "evidence": safety.evidence,
     "convergence": liveness.convergence,
     "gray-failures": liveness.gray_failures,
@@ -35,7 +36,7 @@ LEASE_JUDGES = {
     "lease-expiry": leases.lease_expiry,
     "takeover": leases.takeover,
 }
-OF_VALUES = ("durability", "linearizable-reads")
+OF_VALUES = ("durability", "linearizable-reads", "linearizable")
 OF_TIME = ("convergence", "gray-failures", "stepping-down", "availability", "catch-up", "takeover")
 
 
@@ -51,7 +52,8 @@ def judge(path: Path) -> dict[str, Answer]:
 
 
 def _claimed(case: Case) -> list[str]:
-    unjudged = {*case.run.get("unjudged", ()), *{"linearizable-reads", "lease-expiry"} - {*case.run.get("claimed", ())}}
+    opt_in = {"linearizable-reads", "linearizable", "lease-expiry"}
+    unjudged = {*case.run.get("unjudged", ()), *opt_in - {*case.run.get("claimed", ())}}
     if "best-history" in unjudged:
         unjudged |= {"leader-history", "durability"}
     if "convergence" in unjudged:

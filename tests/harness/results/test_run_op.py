@@ -51,9 +51,9 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
 @pytest.mark.parametrize(
     ("system", "by_host", "claimed"),
     [
-        ("etcd", {}, ["linearizable-reads"]),
+        ("etcd", {}, ["linearizable-reads", "linearizable"]),
         ("onethrone", {}, None),
-        ("zookeeper", {}, None),
+        ("zookeeper", {}, ["linearizable"]),
         ("zookeeper", {"n2": "onethrone"}, None),
     ],
 )

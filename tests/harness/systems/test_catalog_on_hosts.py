@@ -99,12 +99,13 @@ def test_the_common_faults_do_not_accuse(system: str, tmp_path: Path) -> None:
         ("mongodb", "read_concern=local", "linearizable-reads"),
         ("consul/raft_multiplier=1", "reads=stale", "linearizable-reads"),
         ("etcd", "reads=serializable", "linearizable-reads"),
+        ("etcd", "reads=serializable", "linearizable"),
     ],
 )
 def test_a_weaker_setting_breaks_a_promise(system: str, setting: str, promise: str, tmp_path: Path) -> None:
     broken = judge(tmp_path, f"run --schedule {COMMON_FAULTS} --system {system} --set {setting}").broken
     assert promise in broken
-    assert set(broken) <= {"durability", "linearizable-reads"}
+    assert set(broken) <= {"durability", "linearizable-reads", "linearizable"}
 
 
 @pytest.mark.catalog

@@ -55,6 +55,7 @@ def test_what_one_server_acknowledged_every_server_has(etcd: Servers) -> None:
     for value in values:
         writer.write(value)
     assert writer.usable
+    assert [writer.append(1, value) for value in (0, 109, 107, 0)] == [[], [109], [109, 107], [109, 107]]
     for host in etcd.hosts:
         reader = session(etcd, host)
         assert sorted(reader.read_all(DEADLINE_S)) == [*values]

@@ -26,6 +26,7 @@ def test_what_is_created_through_one_server_is_read_through_another(zookeeper: S
         assert stat.czxid == stat.mzxid > 0
         assert stat.version == 0
         assert two.last_zxid >= stat.czxid
+        assert [two.append("/list", value) for value in (0, 9, 7, 8)] == [[], [9], [9, 7], [9, 7, 8]]
         two.ping()
 
 

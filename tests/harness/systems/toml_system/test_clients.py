@@ -16,7 +16,7 @@ import pytest
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
 from onethrone.harness.systems.toml_system.clients_on_host import Client
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
-from onethrone.harness.workloads.interface import ClientNotStarted, OperationFailed, OutcomeUnknown, RegisterClient
+from onethrone.harness.workloads.interface import ClientNotStarted, ListClient, OperationFailed, OutcomeUnknown
 from tests.harness.systems.toml_system.on_host import Server, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
@@ -36,6 +36,7 @@ while read -r request; do
         'write 10') echo ok; until test -e go; do sleep 0.02; done; echo ok; touch said;;
         'read 11') echo ok 12;;
         write*) echo "${request#* }" >> values; echo ok;;
+        'append 3 7') echo ok 9 7;;
         read_all) echo ok $(cat values);;
         *) echo ok $(grep -sx "${request#* }" values);;
     esac
@@ -44,7 +45,7 @@ done
 
 
 @contextlib.contextmanager
-def sessions(python: str = sys.executable, **table: str) -> Iterator[tuple[Server, Callable[[], RegisterClient]]]:
+def sessions(python: str = sys.executable, **table: str) -> Iterator[tuple[Server, Callable[[], ListClient]]]:
     address = f"{network()}.1"
     clients = CommandClients(PORT, [3], driver="command" in table)
 
@@ -57,7 +58,7 @@ def sessions(python: str = sys.executable, **table: str) -> Iterator[tuple[Serve
         contextlib.ExitStack() as stack,
     ):
 
-        def session() -> RegisterClient:
+        def session() -> ListClient:
             client = clients.connect(lambda port: socket.create_connection((address, port), 60), 60)
             return stack.enter_context(contextlib.closing(client))
 
@@ -86,6 +87,7 @@ def test_a_driver_writes_reads_and_refuses(python: str) -> None:
         with pytest.raises(OperationFailed, match=r"^not primary$"):
             client.write(4)
         assert (client.read(30), client.read(2), list(client.read_all(60))) == (30, None, [1, 30])
+        assert (client.append(3, 7), client.append(4, 0)) == ([9, 7], [])
         server.wait(lambda: "RFC 8996" in (server.folder / "clients.log").read_text())
         assert "RFC 8996" not in server.log
 
@@ -105,6 +107,15 @@ def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
                 client.read(value) if value == 11 else client.write(value)
             assert not client.usable
             assert is_gone(drivers(server)[number])
+
+
+def test_a_command_that_appends_has_to_print_the_list() -> None:
+    command = "case {value} in 0) ;; 8) echo 3; exit;; *) echo {value} >> l{key};; esac; cat l{key} | cat"
+    with sessions(append=command) as (_, session):
+        assert [session().append(1, value) for value in (9, 7, 0)] == [[9], [9, 7], [9, 7]]
+        for key, value in ((1, 8), (2, 0)):  # it prints the length; it fails with the exit code 0
+            with pytest.raises(OutcomeUnknown):
+                session().append(key, value)
 
 
 def test_a_late_answer_is_not_taken_for_the_next_one() -> None:

@@ -1,0 +1,71 @@
+"""The causes of anomalies in contended lists, and of writes that were applied twice.
+
+The story has the two or three calls of the proof, and then the faults and the change of leader around them.
+"""
+
+from __future__ import annotations
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
+from onethrone.harness.report.causes import reads, surroundings
+from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, elected_line, fault_line
+from onethrone.harness.report.causes.record import Group
+from onethrone.harness.report.list_picture import calls_of
+
+SHOWN_MAX = 5
+"""Maximum number of values of a list that a line quotes."""
+_OUTCOMES = {"ok": "acknowledges", "fail": "refuses", "info": "is sent", "invoke": "is sent"}
+
+
+def stale_list(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """A read that missed an append."""
+    done, read = calls_of(proof)
+    why, context, inferred = reads.behind(group, read.server, done.until, read.since)
+    why = f"With the read mode {group.run.read_mode}, {why}" if group.run.read_mode else why
+    return Diagnosis(why, [*_lines(proof), *context], (done.until, violation.time), inferred)
+
+
+def two_orders(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """A fork, or an append that overtook another."""
+    first, *_, last = calls_of(proof)
+    old, new = (
+        group.leadership_at(call.last.time, call.server) or group.leadership_at(call.last.time)
+        for call in (first, last)
+    )
+    if old is None or new is None or old is new:
+        return _around(group, violation, proof, "The servers did not apply the appends atomically and in one order")
+    why = f"{new.host} acted as {group.words.leader} without an append that clients had seen while {old.host} led"
+    moment = first.ops[0].time, violation.time
+    context = [elected_line(group, new), fault_line(group.kept_apart(old.host, new.host, *moment))]
+    return Diagnosis(why, [*_lines(proof), *context], moment, inferred=True)
+
+
+def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """An append or a write that was applied twice."""
+    return _around(group, violation, proof, "A server or a client's library retried a request, or a log was replayed")
+
+
+def phantom(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
+    """A value whose append failed, or was never sent."""
+    if any(op.type == "fail" for op in proof):
+        return _around(group, violation, proof, "The client took an error for definite, but the append was applied")
+    return _around(group, violation, proof, "The list is corrupt, or was mixed up with another")
+
+
+def _around(group: Group, violation: Violation, proof: list[Op], why: str) -> Diagnosis:
+    cause, lines = surroundings.around(group, violation, proof), _lines(proof)
+    told = {op.index for op in proof if lines}
+    context = [line for line in cause.lines if line and line.op not in told]
+    return cause._replace(why=why, lines=[*lines, *context], inferred=True)
+
+
+def _lines(proof: list[Op]) -> list[StoryLine]:
+    lines = []
+    for call in calls_of(proof):
+        op = call.ops[0] if call.last.type == "info" else call.last
+        event = f"{_OUTCOMES[op.type]} the append of {call.value} to" if call.value else "answers a read of"
+        text = f"{call.server} {event} list {op.value[0]}"
+        if call.seen is not None:
+            text += f": [{'… ' * (len(call.seen) > SHOWN_MAX)}{' '.join(map(str, call.seen[-SHOWN_MAX:]))}]"
+        lines.append(StoryLine(op.time, text, op.index, op.server))
+    return lines

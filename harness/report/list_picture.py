@@ -1,0 +1,77 @@
+"""The picture of a violation of `linearizable`: a row for each call of its proof.
+
+    n3   [ append 107 ]                     101  104 (107)
+    n2                   [ append 109 ]     101  104 (109)
+
+Times are evenly spaced, because only their order matters, and a call of 2 ms may follow one of 20 s.  The lists are
+aligned by position, and cut to the columns around the values at issue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from onethrone.checker.facts import lists
+from onethrone.checker.facts.lists import Call
+from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
+from onethrone.harness.report.formatting import truncate, visible
+
+COLUMNS_MAX = 9
+
+
+class CallRow(NamedTuple):
+    """One call.  `start` and `end` are positions in `ListPicture.times`; one without an outcome ends beyond them."""
+
+    server: str
+    label: str
+    outcome: str
+    start: int
+    end: int
+    cells: list[tuple[str, bool]] | None
+    """The list that it returned: each text, and whether it is at issue."""
+
+
+class ListPicture(NamedTuple):
+    """The calls, and the times of their ops in ns."""
+
+    rows: list[CallRow]
+    times: list[int]
+
+
+def calls_of(proof: Iterable[Op]) -> list[Call]:
+    """The calls on lists among the ops of a proof, in the order of their last ops."""
+    ops = sorted((op for op in proof if op.f in lists.NAMES), key=lambda op: op.index)
+    return sorted((call for calls in lists.by_key(ops).values() for call in calls), key=lambda call: call.last.time)
+
+
+def draw(violation: Violation, proof: list[Op]) -> ListPicture | None:
+    """Returns None for a violation of another promise."""
+    if violation.promise != "linearizable" or not (calls := calls_of(proof)):
+        return None
+    ops = [op for op in proof if op.type != "info"]
+    positions = {op.index: position for position, op in enumerate(ops)}
+    marked = {violation.numbers.get("value"), violation.numbers.get("rival")}
+    columns, rows = _columns([call.seen for call in calls if call.seen is not None], marked), []
+    for call in sorted(calls, key=lambda call: call.since):
+        outcome, seen, cells = call.last.type.replace("invoke", "info"), call.seen, None
+        if seen is not None:
+            cells = [
+                ("…", False) if is_gap else (str(seen[n]), seen[n] in marked) for n, is_gap in columns if n < len(seen)
+            ]
+        start = positions.get(call.ops[0].index, 0)
+        end = len(ops) if outcome == "info" else positions[call.last.index]
+        label = f"append {call.value}" if call.value else "read"
+        rows.append(CallRow(truncate(visible(call.server), 10), label, outcome, start, end, cells))
+    return ListPicture(rows, [op.time for op in ops])
+
+
+def _columns(seen: list[list[int]], marked: set[float | None]) -> list[tuple[int, bool]]:
+    """The positions to show, and whether each stands for a run that is left out."""
+    length = max(map(len, seen), default=0)
+    at_issue = {n for values in seen for n, value in enumerate(values) if value in marked}
+    shown = {*at_issue, *(n - 1 for n in at_issue), *(len(values) - 1 for values in seen)}
+    if length <= COLUMNS_MAX:
+        shown = set(range(length))
+    return [(n, n not in shown) for n in range(length) if n == 0 or n in shown or n - 1 in shown][:COLUMNS_MAX]
