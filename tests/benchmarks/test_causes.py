@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from onethrone.harness.report.story import Story, story_of
 from onethrone.harness.shrink.case_file import SavedCase, load
-from onethrone.nemesis.storm import draw
+from tests.support.storms import draw
 
 CASES = Path(__file__).parents[1] / "bugs"
 ADDED = 3

@@ -10,7 +10,7 @@ from onethrone.nemesis import lease_storm, storm
 from onethrone.nemesis.faults import BACKENDS, Fault, FaultError, check, describe_changes
 from onethrone.nemesis.kinds.data import copy_times
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.storm import Variety
+from tests.support.storms import draw
 
 DATA = ("wipe", "restore", "truncate", "bitflip")
 CAPABILITIES = set(BACKENDS)
@@ -22,16 +22,14 @@ def of_data(schedule: Schedule) -> list[Fault]:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_storm_changes_the_data_of_one_server_while_nothing_else_happens(seed: int) -> None:
-    schedule = storm.draw(
-        seed, 3, 90, capabilities=CAPABILITIES, kinds=(*DATA, "kill", "partition"), variety=Variety(lasting=0.7)
-    )
+    schedule = draw(seed, 3, 90, kinds=(*DATA, "kill", "partition"))
     first, *later = of_data(schedule)
     assert {fault.kind for fault in of_data(schedule)} == set(DATA)
     assert {fault.targets for fault in later} == {f"@{first.id}"}
     for fault in of_data(schedule):
         assert [other for other in schedule.faults if other.at_s <= fault.at_s < schedule.end_s(other)] == [fault]
     assert parse(schedule.to_json()) == schedule
-    assert of_data(storm.draw(seed, 3, capabilities=CAPABILITIES)) == []
+    assert of_data(draw(seed, 3)) == []
 
 
 def test_a_later_storm_of_a_live_cluster_hits_the_server_of_the_first() -> None:

@@ -180,7 +180,7 @@ def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int
 @pytest.mark.parametrize("stores", [0, 1, 3])
 def test_a_long_run_has_every_kind_and_pairs_and_is_a_valid_file(stores: int) -> None:
     roles = Roles(stores, 3, USUAL, USUAL)
-    schedule = draw(1, roles, LEASE_S, 1500.0, triggers=0.5, events=["leads"])
+    schedule = draw(1, roles, LEASE_S, 1500.0, events=["leads"])
     assert parse(schedule.to_json()) == schedule
     assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
     assert schedule.missing_roles(stores, 3) == []

@@ -7,7 +7,6 @@ import itertools
 import msgspec
 import pytest
 
-from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Fault, When, resolve
 from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
@@ -15,6 +14,7 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
 from onethrone.nemesis.timeline import START, STOP, TimelineEntry
+from tests.support.storms import draw
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
@@ -54,7 +54,7 @@ def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
 @pytest.mark.parametrize("seed", range(12))
 def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
     limits = Limits(max_down=1, never=("n3",))
-    accepted, _ = within(storm.draw(seed, 5), limits, FIVE)
+    accepted, _ = within(draw(seed, 5), limits, FIVE)
     assert accepted.faults
     hit_hosts = hit(limits, accepted, ["n1", "n3", "n5"])
     assert hit_hosts
@@ -62,7 +62,7 @@ def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_d
 
 
 def test_without_limits_nothing_is_left_out() -> None:
-    drawn = storm.draw(7, 5)
+    drawn = draw(7, 5)
     assert within(drawn, NO_LIMITS, FIVE) == (drawn, {})
 
 

@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import BACKENDS, Fault, default_kinds, resolve
+from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, PARTNERS, REMOVE, REPLACE, Changes
 from onethrone.nemesis.possible_changes import impossible
 from onethrone.nemesis.schedule import Schedule, ScheduleError, mistakes
 from onethrone.nemesis.targets import ClusterView
+from tests.support.storms import draw
 
 SEEDS = range(8)
 
 
 def drawn(seed: int, servers: int = 3, kinds: Any = MEMBER_KINDS + PARTNERS, **options: Any) -> Schedule:
-    return storm.draw(seed, servers, 120.0, capabilities=BACKENDS, kinds=kinds, **options)
+    return draw(seed, servers, 120.0, kinds=kinds, **options)
 
 
 def changes_of(schedule: Schedule) -> list[Fault]:
@@ -61,18 +61,7 @@ def test_a_drawn_removal_is_skipped_if_an_earlier_addition_has_failed() -> None:
     assert [len(resolve(removal, view, 1).hosts) for view in (three, four)] == [0, 1]
 
 
-def test_the_rounds_before_the_first_change_are_drawn_as_without_changes() -> None:
-    without, changing = (drawn(3, kinds=[*default_kinds(), *more]) for more in ((), MEMBER_KINDS))
-    count = changing.faults.index(changes_of(changing)[0]) - 1
-    assert count > 5
-    assert changing.faults[:count] == without.faults[:count]
-
-
 @pytest.mark.parametrize(("kind", "changes"), [(REMOVE, Changes()), (ADD, Changes(0)), (REPLACE, Changes(0, False))])
 def test_a_kind_that_cannot_be_drawn_is_refused(kind: str, changes: Changes) -> None:
     with pytest.raises(ScheduleError, match=f"no {kind} can be drawn"):
         drawn(1, kinds=[kind, "kill"], changes=changes)
-
-
-def test_a_campaign_aims_no_change_at_an_election() -> None:
-    assert {pair.kind for pair in storm.drawable(MEMBER_KINDS + PARTNERS)} == set(PARTNERS)

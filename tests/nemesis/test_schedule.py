@@ -10,77 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Fault, Kind, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, Pace, Variety, draw, permanent
-
-NETEM = ("nft", "tbf", "frames", "vdso", "netem", "dup")
-
-
-@pytest.mark.parametrize("act_s", [12.0, 20.0])
-@pytest.mark.parametrize("servers", [3, 5])
-def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed(servers: int, act_s: float) -> None:
-    for seed in range(300):
-        faults = draw(seed, servers, 60.0, pace=Pace(recovery_s=act_s)).faults
-        assert len(faults) >= 12, seed
-        assert len({fault.kind for fault in faults}) >= 7, seed
-
-
-@given(
-    st.integers(0, 2**31 - 1),
-    st.integers(3, 51),
-    st.floats(30, 200),
-    st.floats(0.3, 5),
-    st.sampled_from([(), ("nft",), ("vdso",), ("nft", "vdso"), NETEM]),
-)
-def test_every_schedule_keeps_its_rules(
-    seed: int, servers: int, duration_s: float, detect_s: float, capabilities: tuple[str, ...]
-) -> None:
-    drawn = draw(seed, servers, duration_s, capabilities=capabilities, pace=Pace(detect_s=detect_s))
-    assert parse(drawn.to_json()) == drawn
-    for fault in drawn.faults:
-        check(fault)
-        assert drawn.warm_up_s <= fault.at_s < drawn.majority_at_s
-        assert (
-            drawn.end_s(fault) == drawn.full_recovery_at_s
-            if fault.for_s is None
-            else drawn.end_s(fault) <= drawn.majority_at_s
-        )
-    held = [fault for fault in drawn.faults if fault.for_s is None]
-    assert 1 <= len(held) <= (servers - 1) // 2
-    assert all(fault.kind in {template.kind for template in permanent()} for fault in held)
-    assert not drawn.refusals({"n1": dict.fromkeys(capabilities, "")})
-
-
-@given(st.integers(0, 10_000), st.sampled_from([3, 5, 7]))
-def test_the_storm_alternates_bursts_with_held_faults_and_waits_between_them(seed: int, servers: int) -> None:
-    drawn = draw(seed, servers, 60.0)
-    rounds: list[list[Fault]] = []
-    for fault in drawn.faults:
-        if fault.after:
-            assert all(drawn.end_s(earlier) < fault.at_s for round_ in rounds for earlier in round_)
-            rounds.append([])
-        rounds[-1].append(fault)
-    held = [round_ for round_ in rounds if any(fault.until for fault in round_)]
-    assert [round_ in held for round_ in rounds[:7]] == [False, True, True, False, True, True, False]
-    assert all(len(round_) == 1 for round_ in held)
-    assert {fault.targets for [fault] in held} == {"leader", "follower"}
-    assert (drawn.until, drawn.limit_s) == ("converged", 60.0)
-
-
-def test_each_burst_deposes_the_leader_for_longer_than_it_takes_to_notice() -> None:
-    for seed in range(50):
-        drawn = draw(seed, 5, 60.0, pace=Pace(detect_s=1.5))
-        lasting = [
-            fault
-            for fault in drawn.faults
-            if "leader" in fault.targets and fault.for_s is not None and fault.for_s > 1.5
-        ]
-        assert len(lasting) >= 4, seed
+from onethrone.nemesis.script import Context
+from tests.support.storms import draw
 
 
 @pytest.mark.parametrize("servers", [3, 5])
@@ -93,7 +29,7 @@ def test_the_leader_is_cut_off_for_all_of_majority_recovery_where_partitions_are
 
 
 def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_another() -> None:
-    script = "from onethrone.nemesis.storm import draw; print(draw(7, 5).to_json())"
+    script = "from tests.support.storms import draw; print(draw(7, 5).to_json())"
     texts = {
         subprocess.run(
             [sys.executable, "-c", script],
@@ -110,36 +46,31 @@ def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_anothe
     assert draw(8, 5).to_json() not in texts
 
 
-def test_only_the_kinds_that_were_asked_for_are_drawn() -> None:
-    drawn = draw(1, 5, kinds=("pause", "loss"))
-    assert {fault.kind for fault in drawn.faults} == {"pause", "loss"}
-
-
 def test_a_kind_that_no_host_can_do_is_refused_by_name() -> None:
     with pytest.raises(ScheduleError, match="delay needs netem"):
-        draw(1, 5, kinds=("delay",))
+        storm.check_kinds(("delay",), ["nft"])
     with pytest.raises(ScheduleError, match="there is no kind 'meteor'"):
-        draw(1, 5, kinds=("meteor",))
+        storm.check_kinds(("meteor",), ["nft"])
 
 
 def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None:
-    drawn = draw(1, 5, capabilities=NETEM, kinds=("delay", "kill"))
+    drawn = draw(1, 5, kinds=("delay", "kill"))
     refused = drawn.refusals({"n1": {"netem": ""}, "n2": {"netem": "no netem", "delay-line": "too old"}})
     assert len(refused) == 1
     assert refused[0].startswith("n2 cannot do delay (f")
     assert refused[0].endswith("): no netem; too old")
 
 
-@pytest.mark.parametrize("act_s", [None, 0.0, 12.0, 40.0])
+@pytest.mark.parametrize("act_s", [0.0, 12.0, 40.0])
 @pytest.mark.parametrize("detect_s", [0.1, 1.5, 20.0])
-def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float | None, detect_s: float) -> None:
+def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
-        draw(1, 5, 1.0, pace=Pace(recovery_s=act_s, detect_s=detect_s))
+        draw(1, 5, 1.0, recovery_s=act_s, detect_s=detect_s)
     least_s = float(re.findall(r"use (\S+) s or more", str(caught.value))[0])
-    assert draw(1, 5, least_s, pace=Pace(recovery_s=act_s, detect_s=detect_s)).faults
+    assert draw(1, 5, least_s, recovery_s=act_s, detect_s=detect_s).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
-            draw(1, 5, least_s - 0.1, pace=Pace(recovery_s=act_s, detect_s=detect_s))
+            draw(1, 5, least_s - 0.1, recovery_s=act_s, detect_s=detect_s)
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
@@ -264,55 +195,13 @@ def test_at_one_time_what_ends_comes_before_what_begins() -> None:
 @pytest.mark.parametrize("tolerated", [0, 1, 2])
 def test_no_more_servers_break_permanently_than_are_tolerated(tolerated: int) -> None:
     for seed in range(50):
-        held = [fault for fault in draw(seed, 7, tolerated_failures=tolerated).faults if fault.for_s is None]
+        held = [
+            fault
+            for fault in storm.draw(seed, Context(7, ["kill"]), tolerated_failures=tolerated).faults
+            if fault.for_s is None
+        ]
         assert len(held) <= tolerated
         assert bool(held) == bool(tolerated)
-
-
-def assert_alone_and_early(drawn: Schedule, single: Fault) -> None:
-    others = [fault for fault in drawn.faults if fault is not single]
-    assert all(drawn.end_s(fault) < single.at_s or drawn.end_s(single) < fault.at_s for fault in others)
-    assert single.at_s < 10
-
-
-def test_where_a_run_has_the_time_every_second_storm_has_a_long_cut_and_nothing_beside_it() -> None:
-    long = 0
-    for seed in range(60):
-        drawn = draw(seed, 3, 200.0, variety=Variety(lasting=0.5))
-        early = [fault for fault in drawn.faults if fault.after][:4]  # the first faults of the first rounds
-        cuts = [fault for fault in early if fault.kind == "partition" and (fault.for_s or 0) >= LONG_MIN_S]
-        long += len(cuts)
-        for cut in cuts:
-            assert (cut.for_s or 0) <= LONG_MAX_S
-            assert_alone_and_early(drawn, cut)
-    assert 15 < long < 45
-    assert all((fault.for_s or 0) < LONG_MIN_S for seed in range(20) for fault in draw(seed, 3, 60.0).faults)
-
-
-def test_a_fast_storm_has_only_brief_faults_and_some_still_wait_for_events() -> None:
-    pace, variety = Pace(detect_s=0.2, recovery_s=5.0, speedup=10), Variety(triggers=0.3, events=("elected",))
-    for seed in range(6):
-        faults = draw(seed, 3, 60.0, pace=pace, variety=variety).faults
-        assert max(fault.for_s or 0 for fault in faults) < 3 * pace.detect_s
-        assert sum(fault.when is not None for fault in faults) >= 10
-
-
-def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_misses_and_then_votes() -> None:
-    for seed in range(40):
-        drawn = draw(seed, 3, 60.0, pace=Pace(detect_s=1.4, recovery_s=12.0, restart_s=4.4))
-        [restart] = [fault for fault in drawn.faults if fault.params.get("start") == "stale-voter"]
-        assert_alone_and_early(drawn, restart)
-        assert sum(bool(fault.until) for fault in drawn.faults if fault.at_s < restart.at_s) == 2, "epochs to forget"
-        parts = {part.targets: part for part in KINDS[restart.kind].parts(restart, 3)}
-        late, down, killed = parts["follower"], parts["all"], parts["leader"]
-        assert killed.at_s - drawn.end_s(down) >= 4.4, "the others have the time to elect and to write"
-        assert killed.at_s < drawn.end_s(late) < drawn.end_s(killed), "the late one starts while the leader is down"
-    for schedule in (
-        draw(7, 3, 25.0, pace=Pace(restart_s=9.0)),
-        draw(7, 3, kinds=("pause",), pace=Pace(restart_s=4.4)),
-        draw(7, 3),
-    ):
-        assert not any(fault.params.get("start") == "stale-voter" for fault in schedule.faults)
 
 
 def test_a_fault_of_several_parts_is_a_line_of_the_schedule_and_steps_of_each_part() -> None:

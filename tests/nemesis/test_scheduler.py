@@ -25,9 +25,9 @@ from onethrone.nemesis.scheduler import (
     Retry,
     StopAfter,
 )
-from onethrone.nemesis.storm import Variety, draw
 from onethrone.nemesis.targets import ClusterView
 from onethrone.nemesis.timeline import TimelineEntry
+from tests.support.storms import draw
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 YES = HostAnswer(True, {"gone": True}, began=5)
@@ -243,9 +243,7 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
     data: st.DataObject, seed: int
 ) -> None:
     """The orders under way are answered in any order between what is due, and the schedule may break off anywhere."""
-    schedule = draw(
-        seed, 3, 30.0, variety=Variety(triggers=data.draw(st.sampled_from((0.0, 0.7))), events=("elected",))
-    )
+    schedule = draw(seed, 3, 30.0, events=("elected",))
     scheduler = NemesisScheduler(schedule)
     under_way: list[Dispatch | Arm | Retry | StopAfter | ChangeAfter] = []
     open_: dict[str, RecordOp] = {}

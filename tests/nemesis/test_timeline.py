@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.storm import Variety, draw
 from onethrone.nemesis.timeline import WAIT, ScheduleCursor, timed
+from tests.support.storms import draw
 
 HELD = Fault("f1", "kill", 1.0, 1.0, "leader", until="converged")
 NEXT = Fault("f2", "pause", 2.0, 1.0, "leader", after="converged")
@@ -76,7 +76,7 @@ def test_a_schedule_without_conditions_keeps_its_times_and_its_file() -> None:
 @pytest.mark.parametrize("seed", range(8))
 def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: int) -> None:
     rng = random.Random(seed)
-    drawn = draw(seed, 5, variety=Variety(lasting=0.5, triggers=0.3 * (seed % 2), events=("elected",)))
+    drawn = draw(seed, 5, events=("elected",))
     times, recorded = walk(drawn, lambda _: rng.randrange(2000) / 1000)
     assert json.loads(recorded.to_json())["schema"] == 3
     assert parse(recorded.to_json()) == recorded

@@ -16,8 +16,8 @@ from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.triggers import Triggers
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
-from onethrone.nemesis.storm import Variety, draw
 from onethrone.nemesis.targets import ClusterView
+from tests.support.storms import draw
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)
@@ -325,7 +325,7 @@ def test_a_request_to_wait_that_makes_no_sense_is_refused(timers: Timers, when: 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_storm_with_triggers_is_the_same_but_for_the_faults_that_wait(seed: int) -> None:
     plain = draw(seed, 5)
-    waiting = draw(seed, 5, variety=Variety(triggers=0.7, events=("elected", "serving")))
+    waiting = draw(seed, 5, events=("elected", "serving"))
     assert parse(waiting.to_json()) == waiting, "it keeps the rules of every schedule"
     assert any(fault.when for fault in waiting.faults)
     storm = [fault for fault in waiting.faults if fault.for_s is not None]

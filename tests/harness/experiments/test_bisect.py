@@ -18,9 +18,9 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series.record import Outcome, outcome_of
-from onethrone.nemesis import storm
 from tests.support.paths import HISTORIES
 from tests.support.series import run_in_this_process, starved
+from tests.support.storms import draw
 
 BROKEN, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
 
@@ -111,7 +111,7 @@ def failed(tmp_path: Path) -> Path:
     folder = tmp_path / "failed"
     folder.mkdir()
     (folder / "plan.toml").write_text('[hosts]\nmake = "lab:3"\n[system.pysyncobj]\nversion = "0.3.14"\n')
-    storm.draw(7, 3).save(folder / "schedule.json")
+    draw(7, 3).save(folder / "schedule.json")
     verdict_file.write(check(BROKEN), folder / "results.json")
     return folder
 

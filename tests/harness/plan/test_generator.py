@@ -12,6 +12,7 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import run_value, schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.systems.interface import Timing
 from onethrone.nemesis.schedule import Schedule
 
 PLAN = Plan(name="p", hosts=HostsPlan(simulated=3))
@@ -58,5 +59,5 @@ def test_a_simulated_seed_cuts_the_leader_off_unless_the_user_left_partitions_ou
 @pytest.mark.parametrize(("groups", "most"), [({}, 2), ({"groups": {}}, 1)])
 def test_majority_recovery_leaves_a_majority_to_a_group_of_three(groups: dict[str, object], most: int) -> None:
     runs = [run_value(seed, 5, "", SimulatorSettings()) | groups for seed in range(10)]
-    schedules = [generator.draw(run, 60, 1.5, capabilities={"nft"}) for run in runs]
+    schedules = [generator.draw(run, generator.context(run, Timing(detect_s=1.5), ["kill"]), 60) for run in runs]
     assert max(sum(fault.for_s is None for fault in schedule.faults) for schedule in schedules) == most

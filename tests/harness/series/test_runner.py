@@ -21,11 +21,11 @@ from onethrone.harness.series import runner
 from onethrone.harness.series.child import alive
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import JOURNAL, RUNNING, Request, Series
-from onethrone.nemesis import storm
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
 from tests.support.processes import ONETHRONE
 from tests.support.series import run_in_this_process
+from tests.support.storms import draw
 
 PLAN = Plan(name="a", hosts=HostsPlan(make="lab:3"))
 
@@ -74,7 +74,7 @@ def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_p
     plan = Plan(hosts=HostsPlan(names=("a", "b", "c")), promises=(f"{tmp_path}/noisy.py:quiet",))
     folder = tmp_path / "series"
     with series_in(folder) as series, pytest.raises(UsageError, match="which Onethrone did not make") as raised:
-        series.run(plan, storm.draw(7, 3))
+        series.run(plan, draw(7, 3))
     assert "--yes-i-own-these-hosts" in raised.value.remedy
     assert os.listdir(folder) == [JOURNAL]
 

@@ -16,11 +16,10 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis import storm
-from onethrone.nemesis.faults import BACKENDS
 from onethrone.nemesis.member_rounds import MEMBER_KINDS, PARTNERS
 from onethrone.nemesis.possible_changes import impossible
 from onethrone.nemesis.schedule import Schedule, mistakes
+from tests.support.storms import draw
 
 KINDS = {"add": "add-member", "remove": "remove-member", "replace": "replace-member"}
 
@@ -83,7 +82,7 @@ def test_the_faults_that_need_a_change_are_left_out_with_it(text: str, left: str
 
 @pytest.mark.parametrize("seed", range(4))
 def test_any_part_of_a_drawn_schedule_is_possible(seed: int) -> None:
-    rng, schedule = random.Random(seed), storm.draw(seed, 3, 90, capabilities=BACKENDS, kinds=MEMBER_KINDS + PARTNERS)
+    rng, schedule = random.Random(seed), draw(seed, 3, 90, kinds=MEMBER_KINDS + PARTNERS)
     for _ in range(10):
         part = schedule.only(fault for fault in schedule.faults if rng.random() < 0.6)
         assert not list(mistakes(part))

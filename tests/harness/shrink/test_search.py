@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
-from onethrone.nemesis import storm
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, parse
+from tests.support.storms import draw
 
 HARSH = draw_parameters(7)
 
@@ -34,7 +34,7 @@ def case_of(faults: int) -> Case:
 
 
 def stormy(seed: int = 7) -> Case:
-    return Case(storm.draw(seed, 5, capabilities=("nft", "tbf", "frames", "vdso", "netem", "dup")), (seed,), HARSH)
+    return Case(draw(seed, 5), (seed,), HARSH)
 
 
 def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:

@@ -16,7 +16,7 @@ from onethrone.harness.results import version
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
 from onethrone.harness.simulator.run import draw_schedule, run_value, simulate
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, SimulatorSettings
-from onethrone.nemesis import storm
+from onethrone.nemesis import templates
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from onethrone.node.protocol.server import Server
@@ -133,7 +133,7 @@ def test_each_seed_draws_its_own_parameters_and_each_is_zero_for_some_seeds_only
         assert 20 <= off <= 180, (name, off)
     assert {parameters.delay_tail for parameters in samples} == {"narrow", "wide", "heavy"}
     assert sum(not parameters.kinds for parameters in samples) > 20
-    deposing = {card.kind for card in storm.deposing()}
+    deposing = {card.kind for card in templates.deposing()}
     assert all(set(parameters.kinds) & deposing for parameters in samples if parameters.kinds)
 
 

@@ -23,11 +23,11 @@ from onethrone.harness.simulator.parameters import SimulationParameters, draw_pa
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import KINDS, DeclarationError, Fault, check, check_actions, default_kinds, resolve
 from onethrone.nemesis.schedule import Schedule, parse
-from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import ClusterView
 from tests.nemesis import fault_tables
 from tests.support.documented_fault import KIND, checkout_with_the_kind, registered_kind
 from tests.support.simulated import Ensemble
+from tests.support.storms import draw
 
 FAULT = Fault("f1", "no-route", 1.0, 4.0, "leader", "isolate")
 SCHEDULE = Schedule(
@@ -44,7 +44,7 @@ def kind() -> Iterator[str]:
 
 
 def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
-    drawn = draw(7, 5, kinds=(kind, "kill"), capabilities=("routes",))
+    drawn = draw(7, 5, kinds=(kind, "kill"))
     assert {fault.kind for fault in drawn.faults} == {kind, "kill"}
     for fault in drawn.faults:
         check(fault)
@@ -53,7 +53,7 @@ def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
 
 def test_it_changes_no_seed_that_does_not_ask_for_it() -> None:
     def drawn() -> object:
-        return draw(7, 5, capabilities=("nft", "routes")), [draw_parameters(seed).kinds for seed in range(300)]
+        return draw(7, 5), [draw_parameters(seed).kinds for seed in range(300)]
 
     before = drawn()
     with registered_kind(KIND.replace("others =", "deposing =")):

@@ -169,7 +169,6 @@ def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, h
     assert (not reasons["mount"], not reasons["step-down"]) == (has_keys, has_keys)
     assert system.server("n1").init is None
     plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
-    plan = plan.replace(nemesis=type(plan.nemesis)(triggers=1.0))
     faults = run_schedule.draw(plan, system, set()).schedule.faults
     assert {fault.when.event for fault in faults if fault.when} == ({"elected"} if has_keys else set())
 

@@ -1,0 +1,120 @@
+"""Every scenario is a valid schedule on any cluster, and a storm gives each its turn."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS, Draw, default_kinds
+from onethrone.nemesis.scenarios import LONG_CUT_S, SCENARIOS, Scenario, Sign, scenario
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.script import CRASH, CUT, ELECTED, LOOKING, SUPPORTING, Context, Script
+from onethrone.nemesis.timeline import WAIT, ScheduleCursor, entries, timed
+from tests.support.paths import ROOT
+from tests.support.storms import draw
+
+EVENTS = (LOOKING, ELECTED, "snapshot")
+FULL = Context(3, default_kinds(Draw.SERVERS | Draw.DURABLE), SUPPORTING, EVENTS, detect_s=2.0)
+SHORT = [name for name, each in SCENARIOS.items() if not (each.lasts_long or each.why_not(FULL))]
+
+
+def names(schedule: Schedule) -> list[str]:
+    """Its scenarios in their order, with repeats."""
+    return [each.partition(".")[0] for each in dict.fromkeys(fault.scenario for fault in schedule.faults) if each]
+
+
+@given(
+    st.integers(0, 2**31 - 1),
+    st.integers(3, 51),
+    st.floats(0.05, 30),
+    st.lists(st.sampled_from([*FULL.kinds, "wipe"]), min_size=1, unique=True),
+    st.sampled_from([(), EVENTS]),
+)
+def test_a_storm_is_a_valid_schedule_of_the_allowed_kinds(
+    seed: int, servers: int, detect_s: float, kinds: list[str], events: tuple[str, ...]
+) -> None:
+    drawn = draw(seed, servers, 20 + 60 * detect_s, kinds=kinds, detect_s=detect_s, events=events)
+    assert parse(drawn.to_json()) == drawn
+    assert set() < {fault.kind for fault in drawn.faults} <= set(kinds)
+    assert {fault.when.event for fault in drawn.faults if fault.when} <= set(events)
+    assert sum(fault.for_s is None for fault in drawn.faults) <= (servers - 1) // 2
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_each_scenario_can_be_chosen_and_cut_down_and_is_documented(name: str) -> None:
+    context = FULL._replace(servers=5, kinds=[*FULL.kinds, *SCENARIOS[name].introduces])
+    drawn = storm.draw(1, context, 40.0, chosen=[name])
+    assert names(drawn)[0] == name
+    assert set(names(drawn)) <= {name, "random-faults"}
+    for schedule in (drawn, drawn.stretched(0.2), drawn.only(drawn.faults[1::2])):
+        parse(schedule.to_json())
+    assert f"| `{name}` | {SCENARIOS[name].doc} |" in (ROOT / "docs/scenarios.md").read_text()
+
+
+def test_every_scenario_comes_once_before_any_comes_twice_and_some_overlap() -> None:
+    drawn = storm.draw(1, FULL, 600.0)
+    short = [name for name in names(drawn) if name in SHORT and name != "random-faults"]
+    assert sorted([*short[: len(SHORT) - 1], "random-faults"]) == sorted(SHORT)
+    assert {"long-cut", "gray-failure"} <= set(names(drawn))
+    assert {fault.kind for fault in drawn.faults} == {*FULL.kinds, *SUPPORTING}
+    assert sum(entry.begins_round for entry in entries(drawn)) < len(names(drawn))
+
+
+def test_chosen_scenarios_have_random_faults_of_few_kinds_which_vary() -> None:
+    storms = [storm.draw(seed, FULL, chosen=["random-faults"]) for seed in range(5)]
+    swarms = {frozenset(fault.kind for fault in one.faults if not KINDS[fault.kind].deposing) for one in storms}
+    assert len(swarms) > 2
+    assert max(map(len, swarms)) <= storm.SWARM
+
+
+def test_a_long_cut_keeps_its_length_in_a_fast_run_and_comes_unasked_only_with_the_time_for_it() -> None:
+    cut = storm.draw(1, FULL._replace(detect_s=0.2), 20.0, chosen=["failover", "long-cut"]).faults[0]
+    assert (cut.for_s or 0) >= LONG_CUT_S[0]
+    assert not any("long-cut" in names(storm.draw(seed, FULL, 60.0)) for seed in range(6))
+
+
+def test_an_impossible_scenario_names_what_it_needs() -> None:
+    with pytest.raises(ScheduleError, match="power-cut-in-sync needs power-cut"):
+        draw(1, 3, chosen=["power-cut-in-sync"])
+
+
+def test_a_scenario_is_one_function(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(SCENARIOS, "restart-of-all", SCENARIOS["failover"])  # so that it is removed afterwards
+
+    @scenario(Sign.FAULTS)
+    def restart_of_all(script: Script) -> None:
+        """All servers crash at once."""
+        script.hit(CRASH, "all", 0.5)
+
+    assert isinstance(restart_of_all, Scenario)
+    assert "restart-of-all" in names(draw(1, 3, 300.0))
+
+
+@pytest.mark.parametrize("limit_s", range(20, 60, 7))
+def test_a_storm_that_runs_out_of_time_ends_between_scenarios(limit_s: int) -> None:
+    drawn = storm.draw(1, FULL, limit_s, chosen=["stale-voter", "leads-again"])
+    cursor = ScheduleCursor(drawn)
+    while cursor.next is not None:
+        cursor.advance(1.5)
+    ran = [fault for fault in cursor.recorded().faults if fault.scenario]
+    assert ran == [fault for fault in drawn.faults if fault.scenario in {each.scenario for each in ran}]
+    assert len(cursor.recorded().faults) < len(drawn.faults)
+
+
+def test_the_steps_after_an_event_wait_for_it_also_in_a_repeat_by_times() -> None:
+    script = Script(random.Random(1), FULL)
+    old = script.start(CUT, "leader")
+    script.on(ELECTED, CRASH)
+    script.stop(old)
+    schedule = Schedule.storm_only(script.finish(), servers=3, end_s=1.0)
+    for _ in range(2):
+        cursor, times_s = ScheduleCursor(schedule), {}
+        while (entry := cursor.next) is not None:
+            times_s[entry.step, entry.fault and entry.fault.kind] = round(entry.at_s)
+            cursor.advance(3.0 if entry.step == WAIT else 0.0)
+        assert (times_s["start", "kill"], times_s["stop", "refuse"], times_s["stop", "kill"]) == (0, 3, 3)
+        schedule = timed(cursor.recorded())
