@@ -59,6 +59,7 @@ nav:
   - Reference:
       - commands.md
       - plans.md
+      - scenarios.md
       - schedules.md
       - faults.md
       - systems.md

@@ -16,8 +16,7 @@ The rules:
     `limit_s`, the storm ends before the first round that would not leave time for the rest.  The first round always
     runs, and so does one that begins during the warm-up, together with the last, or in the middle of a fault that
     cannot be cut short.
-3.  The waits that are still to come are expected to be as long as the five longest so far.  So a run exceeds its limit
-    only if the cluster is slower at the end than it ever was before.
+3.  The waits that are still to come are expected to be of average length, and one to be as long as the longest so far.
 
 Example: a kill is held 1.5 s longer than its minimum, and the recovery phases move with it.
 
@@ -37,9 +36,8 @@ Example: a kill is held 1.5 s longer than its minimum, and the recovery phases m
 
 from __future__ import annotations
 
-import heapq
 from bisect import bisect_right
-from itertools import accumulate
+from itertools import accumulate, takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -52,8 +50,8 @@ PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 _PROLONG, _STOP, _PHASE, _BEFORE_START, _START, _EVENT = range(6)
 """The order at one instant."""
 
-WAITS_TO_COME = 5
-"""The waits from a round on: before it, its hold, after its heal, and those of the two recovery phases."""
+FINAL_WAITS = 3
+"""The waits after the storm: before the permanent faults, and those of the two recovery phases."""
 
 
 class TimelineEntry(NamedTuple):
@@ -120,7 +118,7 @@ class ScheduleCursor:
         self._index = 0
         self._delay_s = self._lost_s = 0.0
         self._waited_s: dict[str, float] = {}
-        self._longest_waits_s: list[float] = []
+        self._longest_wait_s = 0.0
         self._permanent_at_s = [fault.at_s for fault in schedule.faults if fault.for_s is None]
         self._rounds = 0
         self.next = self._delayed()
@@ -133,7 +131,7 @@ class ScheduleCursor:
         if entry.step == WAIT:
             waited_s = self._waited_s[entry.wait] = round(waited_s, 3)
             self._delay_s += waited_s
-            self._longest_waits_s = heapq.nlargest(WAITS_TO_COME, [*self._longest_waits_s, waited_s])
+            self._longest_wait_s = max(self._longest_wait_s, waited_s)
             self._rounds += entry.begins_round
         if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_storm():
             self._end_storm()
@@ -163,8 +161,13 @@ class ScheduleCursor:
             return True
         storm_end_s = self._storm_end_s(wait.at_s)
         later = (self._entries[index] for index in range(self._index + 1, len(self._entries)))
-        end_s = next((entry.at_s for entry in later if entry.begins_round), storm_end_s)
-        rest_s = schedule.duration_s - storm_end_s + sum(self._longest_waits_s)
+        end_s, waits = storm_end_s, FINAL_WAITS
+        for entry in takewhile(lambda entry: entry.at_s <= storm_end_s, later):
+            if entry.begins_round:
+                end_s = entry.at_s
+                break
+            waits += entry.step == WAIT
+        rest_s = schedule.duration_s - storm_end_s + self._longest_wait_s + waits * self._delay_s / len(self._waited_s)
         return self._delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
 
     def _may_end_storm(self) -> bool:

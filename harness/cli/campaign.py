@@ -136,7 +136,7 @@ class _Options:
 @flags(
     "ssh_config",
     *SAFETY,
-    time_limit_s="Length of each run on hosts. Default: 60 s, or longer if the system's bounds need it.",
+    time_limit_s="Length of each run on hosts. Default: 120 s, or longer if the system's bounds need it.",
     speedup="Divide the system's timeouts by N for four fifths of the time. 1: only your own settings. Default: as "
     "much as the system allows.",
     seed="The first seed. Default: the plan's, or with --system a new one.",

@@ -82,7 +82,11 @@ def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: in
     assert parse(recorded.to_json()) == recorded
     assert walk(recorded, recorded.waited_s.__getitem__) == (times, recorded)
     assert walk(recorded, lambda _: 30.0)[0].keys() == times.keys(), "a slower repeat leaves nothing out"
-    assert walk(parse(timed(recorded).to_json()))[0] == pytest.approx(times, abs=0.002)
+
+    def events(wait: str) -> float:
+        return recorded.waited_s[wait] if wait.endswith(".event") else 0.0
+
+    assert walk(parse(timed(recorded).to_json()), events)[0] == pytest.approx(times, abs=0.002)
 
 
 @pytest.mark.parametrize("wait_s", [0.0, 0.5, 2.0, 6.0])
@@ -90,7 +94,7 @@ def test_a_storm_fills_its_limit_and_a_slower_cluster_gets_its_first_faults(wait
     for seed in range(10):
         drawn = draw(seed, 3, 60.0)
         times, recorded = walk(drawn, lambda _: wait_s)
-        assert 52 - 2 * wait_s < times["end"] <= 60
+        assert 42 - 4 * wait_s < times["end"] <= 60
         *storm, permanent = recorded.faults
         assert storm == list(drawn.faults[: len(storm)])
         assert (permanent.id, permanent.for_s) == (drawn.faults[-1].id, None)

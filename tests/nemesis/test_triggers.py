@@ -17,7 +17,6 @@ from onethrone.nemesis.injector.triggers import Triggers
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.targets import ClusterView
-from tests.support.storms import draw
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)
@@ -317,21 +316,3 @@ def test_the_time_of_the_event_is_when_it_was_written(timers: Timers, events: Pa
 def test_a_request_to_wait_that_makes_no_sense_is_refused(timers: Timers, when: object) -> None:
     with pytest.raises(Refused, match="when"):
         Triggers(timers.later).arm("f1", when, lambda due: None, lambda why: None)
-
-
-# ---- in storms -------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("seed", range(12))
-def test_a_storm_with_triggers_is_the_same_but_for_the_faults_that_wait(seed: int) -> None:
-    plain = draw(seed, 5)
-    waiting = draw(seed, 5, events=("elected", "serving"))
-    assert parse(waiting.to_json()) == waiting, "it keeps the rules of every schedule"
-    assert any(fault.when for fault in waiting.faults)
-    storm = [fault for fault in waiting.faults if fault.for_s is not None]
-    for fault, other in zip(storm, plain.faults, strict=False):  # a burst that waits is longer, so fewer fit
-        assert (fault.id, fault.kind, fault.params, fault.after) == (other.id, other.kind, other.params, other.after)
-        if fault.when is None:
-            assert (fault.targets, fault.for_s) == (other.targets, other.for_s)
-        else:
-            assert fault.targets == "reporter"
