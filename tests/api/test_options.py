@@ -48,18 +48,18 @@ def test_every_flag_of_a_run_is_a_keyword() -> None:
 def test_an_option_needs_nothing_but_its_declaration(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in CONTRIBUTING.md: the flag, its range, the keyword and the plan's key all follow from one annotation."""
     hint = Annotated[float, Meta(ge=0, le=1), Flag("Wait this long before each fault.", key="nemesis.settle_s")]
-    monkeypatch.setitem(Options.__annotations__, "settle_s", hint)
-    monkeypatch.setitem(OPTIONS, "settle_s", declarations(Options)["settle_s"])
+    monkeypatch.setitem(Options.__annotations__, "settle", hint)
+    monkeypatch.setitem(OPTIONS, "settle", declarations(Options)["settle"])
 
     @click.command()
-    @flags("settle_s")
+    @flags("settle")
     def echo(options: Options) -> None:
         click.echo(plan(**options).nemesis.settle_s)
 
     assert CliRunner().invoke(echo, ["--settle", "0.25"]).output == "0.25\n"
     assert [CliRunner().invoke(echo, ["--settle", wrong]).exit_code for wrong in ("2", "nan")] == [2, 2]
-    with pytest.raises(UsageError, match="settle_s: from 0 to 1, not 2"):
-        plan(settle_s=2)
+    with pytest.raises(UsageError, match="settle: from 0 to 1, not 2"):
+        plan(settle=2)
 
 
 @pytest.mark.parametrize("key", [option.flag.key for option in OPTIONS.values() if option.flag.key])

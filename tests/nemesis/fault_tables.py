@@ -20,6 +20,7 @@ WHEN_FIELDS = {
     "nth": "how many times that server has to report it",
     "after_ms": "milliseconds from the event to the start of the fault",
     "within_s": "seconds from `at_s` in which the event has to come",
+    "blocks": "with `true`, the rest of the schedule waits for the event too, so later times count from it",
 }
 
 

@@ -54,7 +54,7 @@ def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
 @pytest.mark.parametrize("seed", range(12))
 def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
     limits = Limits(max_down=1, never=("n3",))
-    accepted, _ = within(draw(seed, 5), limits, FIVE)
+    accepted, _ = within(draw(seed, 5, kinds=["kill", "pause", "partition", "delay", "cold-start"]), limits, FIVE)
     assert accepted.faults
     hit_hosts = hit(limits, accepted, ["n1", "n3", "n5"])
     assert hit_hosts
