@@ -729,6 +729,8 @@ class FaultOp(msgspec.Struct, gc=False):
     forgets: bool | None = None
     corrupts: bool | None = None
     cuts_clients: bool | None = None
+    is_load: bool | None = None
+    """Whether it is a burst of writes, which is no fault for any promise."""
     lookups: Lookups | None = None
     moved: list[str] = []
     """The hosts that get another address.  Others may remember the old one, even if the name follows at once."""

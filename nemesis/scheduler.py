@@ -414,7 +414,7 @@ class NemesisScheduler:
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
         self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
-        self_started &= not (KINDS[fault.kind].moves or KINDS[fault.kind].changes_members)
+        self_started &= not (KINDS[fault.kind].moves or KINDS[fault.kind].changes_members or KINDS[fault.kind].is_load)
         # Two hosts that each cut their own links would spoil all that waits for this fault.
         self_started &= not (KINDS[fault.kind].shaped and fault.when.blocks)
         arm = self._armed[fault.id] = Arm(

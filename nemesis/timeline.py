@@ -137,6 +137,12 @@ class ScheduleCursor:
             self._end_storm()
         self.next = self._delayed()
 
+    def upcoming(self, within_s: float) -> list[Fault]:
+        """The faults that start within this time of `next`, if no wait delays them.  Any thread may call this."""
+        rest = self._entries[self._index :]
+        soon = takewhile(lambda entry: entry.at_s <= rest[0].at_s + within_s, rest)
+        return [entry.fault for entry in soon if entry.fault and entry.step == START]
+
     def shorten(self, lost_s: float) -> None:
         """Takes a delay that was none of the schedule's waits off its limit."""
         self._lost_s += lost_s

@@ -612,8 +612,11 @@ class Cluster:
         """
         return self._operations.operation(f, value, server)
 
-    def _record(self, process: int, kind: str, f: str, value: Any, server: str | None, error: str | None) -> None:
-        self._call("record", process=process, kind=kind, f=f, value=value, server=self._as_json(server), error=error)
+    def _record(
+        self, process: int, kind: str, f: str, value: Any, server: str | None, error: str | None, age_ns: int
+    ) -> None:
+        server = self._as_json(server)
+        self._call("record", process=process, kind=kind, f=f, value=value, server=server, error=error, age_ns=age_ns)
 
     # ---- judging -----------------------------------------------------------------------------------------------------
 

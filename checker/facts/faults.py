@@ -239,7 +239,7 @@ def find_faults(events: list[Op], run: RunOp) -> list[Fault]:
         if op.process != "nemesis":
             if op.f in ("healed", "started", "stopped"):
                 reports.append(op)
-        elif op.value.step != "arm":
+        elif op.value.step != "arm" and not op.value.is_load:
             if op.value.fault not in active:
                 faults.append(active.setdefault(op.value.fault, []))
             active[op.value.fault].append(op)

@@ -102,6 +102,8 @@ class LiveTable:
 
     def _add_event(self, record: Record, op: Op) -> None:
         record.extend([op])
+        if op.process == "nemesis" and op.value.get("is_load"):
+            return
         self._table = None
         if op.process == "nemesis" or op.f == "reconfigure":
             self.step_at = max(self.step_at, op.time)

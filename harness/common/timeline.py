@@ -139,6 +139,16 @@ class InjectedFault(msgspec.Struct):
     """Whether it has ended without meeting a packet, a sync or a lookup.  No total counts it then."""
 
     @property
+    def is_load(self) -> bool:
+        """Whether it is a burst of writes, which no total of faults counts."""
+        return bool(self.parameters.get("is_load"))
+
+    @property
+    def counts(self) -> bool:
+        """Whether totals count it as a verified fault."""
+        return self.outcome == "verified" and not (self.met_nothing or self.is_load)
+
+    @property
     def happened(self) -> bool:
         """Whether it may have been in force at some time."""
         return self.outcome in ("unknown", "verified")

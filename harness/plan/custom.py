@@ -42,7 +42,7 @@ from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
 from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 from onethrone.harness.workloads.endpoints import Endpoint
-from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S
+from onethrone.harness.workloads.workers import WorkloadOptions
 
 Kind = Literal["promise", "workload"]
 
@@ -92,16 +92,10 @@ def workload_of(
 ) -> CustomWorkload:
     """The plan's custom workload, not yet started.  Raises UsageError."""
     table = plan.workload
-    return CustomWorkload(
-        load(table.custom_client, "workload"),
-        endpoints,
-        operations,
-        seed=plan.seed,
-        workers=table.workers,
-        rate_per_s=table.rate_per_s or GENTLE_RATE_PER_S,
-        deadline_s=table.deadline_s or CLIENT_TIMEOUT_S,
-        is_member=is_member,
+    options = WorkloadOptions(
+        table.workers, table.rate_per_s, table.deadline_s or CLIENT_TIMEOUT_S, plan.seed, is_member
     )
+    return CustomWorkload(load(table.custom_client, "workload"), endpoints, operations, options)
 
 
 def files_of(plan: Plan) -> list[Path]:

@@ -325,13 +325,14 @@ def _summary(op: Op, words: Vocabulary) -> str:
 
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
     rows = [fault_row(fault) for fault in timeline.faults.values()]
-    verified = [one.kind for one in timeline.faults.values() if one.outcome == "verified" and not one.met_nothing]
+    verified = [one.kind for one in timeline.faults.values() if one.counts]
     return {
         "rows": most_important(rows, lambda row: row["outcome"] != "verified", ROWS_MAX),
         "all": len(rows),
         "descriptions": kind_descriptions(timeline),
         "kinds": len(set(verified)),
         "verified": len(verified),
+        "loads": sum(fault.is_load and fault.happened for fault in timeline.faults.values()),
         "idle": sum(fault.met_nothing for fault in timeline.faults.values()),
         "failed": sum(row["outcome"] == "failed" for row in rows),
     }

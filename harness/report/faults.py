@@ -170,6 +170,7 @@ def _parameters(fault: InjectedFault) -> str:
     stated.pop("runs_ordinarily", None)  # it is for the checker, and follows from `change`
     stated.pop("corrupts", None)  # and these from the kind
     stated.pop("cuts_clients", None)
+    stated.pop("is_load", None)
     stated.pop("lookups", None)
     return ", ".join(" ".join(format_field(*field)) for field in stated.items())
 

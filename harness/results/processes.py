@@ -49,6 +49,11 @@ class ProcessStates:
         """Whether it has run, and does not run now."""
         return server in self._exits and server not in self.running
 
+    def restarts(self, server: str) -> int:
+        """How often it has been started again."""
+        with self._lock:
+            return self.stops[server] - self.has_exited(server)
+
     def is_paused(self, server: str) -> bool:
         with self._lock:
             return any(server in servers for servers in self.paused.values())

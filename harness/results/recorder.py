@@ -120,13 +120,13 @@ class Recorder(Writer):
                 text = text[:NOTE_MAX].encode(errors="backslashreplace").decode()
                 self.note("controller", "info", custom.NOTE, {"text": text})
 
-    def append_custom(
-        self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None
+    def append_client(
+        self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None, age_ns: int
     ) -> None:
-        """Record an op of the user's (`harness.workloads.custom.CustomOperations`), unless the run has ended."""
+        """Record an op of a client (`harness.workloads.operations`), unless the run has ended."""
         with self._append_lock:
             if not self._ended:
-                self.append(process, kind, f, value, time=self.now(), server=server, error=error)
+                self.append(process, kind, f, value, time=max(0, self.now() - age_ns), server=server, error=error)
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int

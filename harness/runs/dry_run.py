@@ -64,7 +64,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     # What these hosts really have shows only when a run tries.
     asked_for = {backend for kind in kinds for backend in KINDS[kind].backends}
     assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]

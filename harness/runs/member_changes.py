@@ -45,6 +45,7 @@ from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.members import MemberChange, Reconfiguration
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis.kinds.interface import Request
+from onethrone.nemesis.kinds.load import WORKLOAD
 from onethrone.nemesis.kinds.members import MIN_VOTERS, PROCEDURE, RETURNS, STOPPED, VIA
 
 POLL_S, RETRY_S = 0.05, 0.5
@@ -131,7 +132,8 @@ class MemberChanges:
         host, request = next(iter(requests.items()), ("", Request()))
         if request.get("by") != PROCEDURE:
             answers = self._deployment.faults.send_all(requests, deadline_s)
-            holds = request.get("do") != "undo" and any(answer.ok for answer in answers.values())
+            is_fault = request.get("do") != "undo" and request.get("by") != WORKLOAD
+            holds = is_fault and any(answer.ok for answer in answers.values())
             (self._other_faults.add if holds else self._other_faults.discard)(request.get("fault", ""))
             return answers
         if request["do"] != "undo":

@@ -67,7 +67,7 @@ from onethrone.harness.common import exit_codes, files, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.common.rerun import confirm_command
 from onethrone.harness.hosts import STATE_DIRECTORY, reachability
-from onethrone.harness.plan import generator, latency
+from onethrone.harness.plan import custom, generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
@@ -79,13 +79,15 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs import custom_workload, programs
+from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.elections.first_act import NoAct
 from onethrone.harness.runs.elections.interface import ElectionRules, RunWatch
+from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling import run_schedule
@@ -101,8 +103,10 @@ from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts
 from onethrone.harness.systems.services import WithServices, service_entries
 from onethrone.harness.watch import screen
+from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.interface import SocketLike
-from onethrone.harness.workloads.registers import GENTLE_RATE_PER_S, UnusableClients, Workload
+from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
+from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, UnusableClients, Workload, WorkloadOptions
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, check_actions
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import DATA_COPY
@@ -127,7 +131,6 @@ REFUSALS: dict[type, str] = {
 EXIT_GRACE_S = 5.0
 """Seconds that a run waits for the other servers to exit, once one has exited at the start."""
 
-WRITE_OUTCOMES = {"ok": "acknowledged", "fail": "failed", "info": "with an unknown outcome"}
 JOIN_ROUNDS = 3
 """How long a run waits for followers that it does not need, in multiples of the system's `detect_s`."""
 
@@ -358,7 +361,7 @@ class _Run:
             name = folder.path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
             directory = f"{plan.hosts.directory}/{name}-{folder.path.name}"
             system, ensemble = self.create_system(cluster, directory, fixed_schedule)
-            capabilities = run_schedule.usable_capabilities(cluster.capabilities, system)
+            capabilities = run_schedule.usable_capabilities(cluster.capabilities, system, plan)
             run_schedule.check_latency(plan, capabilities)
             faults: Schedule | LiveFaults
             if self.live:
@@ -509,7 +512,7 @@ class Phases:
     """By host, what kept its server from taking part in an election."""
     not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
     own_errors: list[str] = dataclasses.field(default_factory=list)
-    """What went wrong with a workload of the user's."""
+    """What went wrong with a workload that runs in a test's process."""
 
     def __post_init__(self) -> None:
         self.changes = MemberChanges(self.system, self.names, self.deployment, self.monitor)
@@ -521,7 +524,7 @@ class Phases:
 
     def run(self, faults: Schedule | LiveFaults, watch: RunWatch | None, live: Live | None, releases: Releases) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
-        workload = self.create_workload()
+        workload, resources = None, contextlib.ExitStack()
         reason = "it was interrupted"
         try:
             for release in releases.by_version.values():
@@ -532,17 +535,13 @@ class Phases:
                 list(filter(self.monitor.members.is_member, self.names)), self.plan.time.start_s
             )
             self.rules.start_candidates(self.deployment, self.monitor, self.plan.time.start_s, self.folder.path)
-            if workload:
-                workload.await_clients()
+            if workload := self.register_workload() or (None if live else self.custom_workload(resources)):
+                self.deployment.faults.loads = Loads(workload)
                 workload.start()
             self.deployment.intake.has_formed = True
             self.copy_data(faults)
             if isinstance(faults, Schedule):
-                with custom_workload.running(
-                    self.plan, self.cluster, self.system, self.recorder, self.progress, self.monitor.members.is_member
-                ) as errors:
-                    driver = self.run_schedule(faults, watch)
-                self.own_errors += errors
+                driver = self.run_schedule(faults, watch)
             else:
                 assert live is not None
                 assert watch is not None
@@ -554,7 +553,8 @@ class Phases:
             reason = _first_line(_describe_error(error, self.folder))
             raise
         finally:
-            self.finish(workload, reason)
+            with resources:
+                self.finish(workload, reason)
 
     def run_schedule(self, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
         driver = NemesisDriver(
@@ -574,6 +574,8 @@ class Phases:
             objection=lambda: self.rules.objection(self.deployment, self.monitor, self.folder.history),
         )
         self.not_undone, self.changes.cancelled = driver.not_undone, driver.finished
+        if self.deployment.faults.loads and any(KINDS[fault.kind].is_load for fault in schedule.faults):
+            self.deployment.faults.loads.prepare(driver.cursor)
         untried = self.log_untried(schedule)
         try:
             with self.showing_time_left(schedule):
@@ -792,8 +794,19 @@ class Phases:
             silent = [name for name in silent if not self.monitor.processes.all_running([name])]
         return {name: self.deployment.files.sample_log_line(name) for name in silent}
 
-    def create_workload(self) -> Workload | None:
-        """The run's clients; None for a system that has none."""
+    def custom_workload(self, resources: contextlib.ExitStack) -> Workload | None:
+        """The user's clients, if the plan has any.  Raises UsageError."""
+        if not self.plan.workload.custom_client:
+            return None
+        port = custom.load(self.plan.workload.custom_client, "workload").port
+        hosts = [host for host in self.names if host not in self.run_op.candidates] or self.names
+        endpoints = resources.enter_context(Endpoints(self.cluster, self.system))
+        by_host = {host: endpoints.endpoint(host, port) for host in hosts}
+        operations = CustomOperations(self.recorder.append_client)
+        return custom.workload_of(self.plan, by_host, operations, self.monitor.members.is_member)
+
+    def register_workload(self) -> Workload | None:
+        """The system's own clients, if it has any and the plan runs them."""
         clients = self.system.profile().clients
         if clients is None or not self.plan.workload.is_default:
             return None
@@ -810,19 +823,29 @@ class Phases:
                 return remote.forward("127.0.0.1", own_port)
             return remote.forward(self.cluster.current_addresses[host][0], own_port)
 
-        return Workload(
-            self.names,
-            clients.sessions,
-            connect,
-            self.recorder,
-            self.recorder.now,
+        options = WorkloadOptions(
             workers=self.plan.workload.workers,
             rate_per_s=self.plan.workload.rate_per_s or (None if is_brisk else GENTLE_RATE_PER_S),
             deadline_s=self.run_op.client_timeout_ns / 1e9,
             seed=self.plan.seed,
+            is_member=self.monitor.members.is_member,
+        )
+        news = ClusterNews(
             leader=(lambda: None) if self.system.profile().features.many_leaders else self.monitor.leader,
             is_paused=self.monitor.processes.is_paused,
-            is_member=self.monitor.members.is_member,
+            restarts=self.monitor.processes.restarts,
+            wait=lambda condition, seconds: self.monitor.wait(lambda _: condition(), seconds),
+        )
+        record, appends = self.recorder.append_client, "linearizable" in self.run_op.claimed
+        return RegisterWorkload(
+            self.names,
+            clients.sessions,
+            connect,
+            record,
+            options,
+            news,
+            leader_reads=clients.leader_reads,
+            appends=appends,
         )
 
     def begin_shutdown(self) -> None:
@@ -840,6 +863,7 @@ class Phases:
         """Final reads, a graceful end of the servers, and the count of what they reported; then everything fetched."""
         if workload:
             self.final_reads(workload, reason)
+            reason = reason or "; ".join(map(_first_line, workload.errors))
         deadline = time.monotonic() + self.plan.time.collect_s
         self.changes.stop()
         self.begin_shutdown()  # not earlier: in that phase, reads count as final even if the cluster has not recovered
@@ -880,19 +904,15 @@ class Phases:
 
     def final_reads(self, workload: Workload, reason: str) -> None:
         """The end of the clients: final reads, unless the run failed."""
-        workload.stop(10.0)
+        workload.stop()
         if not reason:
             self.progress.log("reading everything back from every server")
             ruined = [host for host in self.deployment.intake.changed_data if self.monitor.processes.all_exited([host])]
-            clients = self.system.profile().clients
-            leader_reads = clients is not None and clients.leader_reads
             collect_s, proof_s = self.plan.time.collect_s, PAST_BOUND * catch_up.bound_ns(self.run_op) / 1e9
             reading_s = min(collect_s, max(collect_s / 2, proof_s))
-            unread = workload.read_all(reading_s, leader_reads=leader_reads, without=ruined)
-            for host, problem in unread.items():
+            for host, problem in workload.final(reading_s, ruined).items():
                 self.progress.log(f"no final read of {host}: {problem}")
-        counts = ", ".join(f"{count} {WRITE_OUTCOMES[outcome]}" for outcome, count in workload.counts["create"].items())
-        self.progress.log(f"writes: {counts or 'none'}")
+        self.progress.log(workload.describe())
 
 
 def network_problems(cluster: Cluster, system: System) -> dict[str, str]:

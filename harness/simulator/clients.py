@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from onethrone.harness.simulator.clock import MS, SECOND
@@ -64,6 +65,7 @@ class SimulatedClients:
         self.sessions: dict[SimulatedProcess, list[_SimulatedWorker]] = {}
         self.next_session = 1
         self.cxid = 0
+        world.start_burst = lambda host, sessions, writes: _Burst(self, host, sessions, writes).stop
         world.reply = self.on_reply
         world.stopped_serving = self.on_stopped_serving
 
@@ -93,6 +95,24 @@ class SimulatedClients:
             self.world.notify(process, ClientRequest(session, cxid, kind, payload, wall_ms))
         if not call.over and not process.alive:
             self.end(cxid, None)
+
+    def create(
+        self, number: int, process: SimulatedProcess, session: int, done: Callable[[int, int | None], None]
+    ) -> None:
+        """Invoke the write of the next value.  `done` receives that value and the error code."""
+        value = self.next_value
+        self.next_value += 1
+        self.record.operation(number, "invoke", "create", value, process.host.name)
+        payload = packets.encode_create_request(packets.CreateRequest(path_of(value), b"%d" % value))
+        self.request(process, session, packets.CREATE, payload, partial(done, value))
+
+    def complete(self, number: int, f: str, value: Any, server: str, error: int | None) -> None:
+        if error is None:
+            self.record.operation(number, "info", f, value, server, "no answer")
+        elif error:
+            self.record.operation(number, "fail", f, value, server, f"error {error}")
+        else:
+            self.record.operation(number, "ok", f, value, server)
 
     def end(self, cxid: int, error: int | None) -> None:
         call = self.calls.get(cxid)
@@ -234,14 +254,9 @@ class _SimulatedWorker:
     # ---- operations ------------------------------------------------------------------------------------------------
 
     def create(self, process: SimulatedProcess) -> None:
-        clients = self.clients
-        value = clients.next_value
-        clients.next_value += 1
-        self.begin("create", value)
-        payload = packets.encode_create_request(packets.CreateRequest(path_of(value), b"%d" % value))
         server = self.host
-        clients.request(
-            process, self.session, packets.CREATE, payload, lambda error: self.end("create", value, server, error)
+        self.clients.create(
+            self.number, process, self.session, lambda value, error: self.end("create", value, server, error)
         )
 
     def read(self, process: SimulatedProcess) -> None:
@@ -261,18 +276,43 @@ class _SimulatedWorker:
 
     def end(self, f: str, value: Any, server: str, error: int | None) -> None:
         clients = self.clients
+        clients.complete(self.number, f, value, server, error)
         if error is None:
-            clients.record.operation(self.number, "info", f, value, server, "no answer")
             self.number = clients.new_process()
             if self.process is not None:
                 self.process = None
                 self.at_host += 1
-        elif error:
-            clients.record.operation(self.number, "fail", f, value, server, f"error {error}")
-        else:
-            clients.record.operation(self.number, "ok", f, value, server)
         if clients.running:
             self.resume_after(clients.period)
+
+
+class _Burst:
+    """The kind `load`.  Simulated writes are costly, so each session sends one, unless `writes` asks for more."""
+
+    def __init__(self, clients: SimulatedClients, host: str, sessions: int, writes: int) -> None:
+        self.clients = clients
+        self.host = host
+        self.writes = writes or sessions
+        self.sent = self.acknowledged = 0
+        for _ in range(sessions):
+            clients.world.at(clients.world.now + 1, self.write, clients.new_process(), clients.new_session())
+
+    def stop(self) -> dict[str, int]:
+        self.writes = 0
+        return {"sent": self.sent, "acknowledged": self.acknowledged}
+
+    def write(self, number: int, session: int) -> None:
+        clients, process = self.clients, self.clients.world.hosts[self.host].process
+
+        def done(value: int, error: int | None) -> None:
+            clients.complete(number, "create", value, self.host, error)
+            if error == 0:
+                self.acknowledged += 1
+                clients.world.at(clients.world.now + 1, self.write, number, session)
+
+        if clients.running and clients.root_exists and self.sent < self.writes and process and process.server.serving:
+            self.sent += 1
+            clients.create(number, process, session, done)
 
 
 class _Read:

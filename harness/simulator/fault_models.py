@@ -34,6 +34,7 @@ from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
 from onethrone.nemesis.kinds.cpu_throttle import period_ms
 from onethrone.nemesis.kinds.dns import STALE, SWAP, stale_addresses
 from onethrone.nemesis.kinds.interface import Params
+from onethrone.nemesis.kinds.load import IN_FLIGHT
 from onethrone.node.agent.storage import LOG, Disk
 from onethrone.node.protocol.events import Durable, StepDown
 from onethrone.node.wire.messages import ELECTION, QUORUM
@@ -342,6 +343,22 @@ class StepDownRequest(FaultModel):
 
     def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
         done({})
+
+
+class Load(FaultModel):
+    """Extra clients write at the server."""
+
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
+        self._stops: dict[tuple[str, str], Callable[[], Evidence]] = {}
+
+    def inject(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        sessions, writes = IN_FLIGHT * resolved.fault.params["writers"], resolved.fault.params.get("writes", 0)
+        self._stops[resolved.fault.id, host.name] = self.world.start_burst(host.name, sessions, writes)
+        done({"sessions": sessions})
+
+    def undo(self, resolved: ResolvedFault, host: SimulatedHost, done: OnDone) -> None:
+        done(self._stops.pop((resolved.fault.id, host.name), dict)())
 
 
 class CutClients(FaultModel):

@@ -78,6 +78,8 @@ class World(Topology):
         self.report = report
         self.reply: Callable[[SimulatedProcess, Reply], None] = lambda process, reply: None
         self.stopped_serving: Callable[[SimulatedProcess], None] = lambda process: None
+        self.start_burst: Callable[[str, int, int], Callable[[], dict[str, int]]] = lambda host, sessions, writes: dict
+        """Returns the function that stops the burst, and gives its counts."""
         self.failures: list[str] = []
         """Cores that raised, and disks that did not load."""
         self.steps = 0

@@ -314,7 +314,7 @@ class RunStatus:
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
         fault, error = event.fault, op.error or "no reason given"
-        if (event.step, event.type, fault.outcome) == ("start", "ok", "verified"):
+        if (event.step, event.type, fault.outcome) == ("start", "ok", "verified") and not fault.is_load:
             self.verified += 1
             self.kinds[fault.kind] += 1
         elif (event.step, event.type, fault.outcome) == ("stop", "ok", "verified") and fault.met_nothing:

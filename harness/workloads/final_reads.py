@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
-from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, Operations, blames_server
+from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, RegisterOperations, blames_server
 
 UNWRITTEN = 0
 """A value that nobody writes.  Reading it shows what a client makes of a missing value."""
@@ -55,7 +55,7 @@ class FinalReads:
     def __init__(
         self,
         hosts: Sequence[str],
-        operations: Operations,
+        operations: RegisterOperations,
         session: Callable[[str], RegisterClient],
         leader: str | None,
         *,
@@ -102,11 +102,11 @@ class FinalReads:
         except NO_SESSION as error:
             self._problems[host] = str(error).partition("\n")[0]
             if blames_server(error):  # as `info`, since `fail` is a follower's refusal
-                process, waited_ns = self._operations.new_process(), round((time.monotonic() - began) * 1e9)
-                self._operations.not_connected(process, host, waited_ns, self._problems[host], "read-all", "info")
+                waited_ns = round((time.monotonic() - began) * 1e9)
+                self._operations.not_connected(host, waited_ns, self._problems[host], "read-all", "info")
             return
         with contextlib.closing(client):
-            caller = Caller(self._operations.new_process(), host, client)
+            caller = Caller(host, client)
             outcome = self._operations.read_all(caller, lambda: self._list(caller, deadline_s))
             if outcome == "ok":
                 self._operations.read(caller, UNWRITTEN, client.read)
@@ -165,7 +165,7 @@ class FinalReads:
             except NO_SESSION:
                 continue
             with contextlib.closing(client):
-                outcome, value = self._operations.write(Caller(self._operations.new_process(), host, client))
+                outcome, value = self._operations.write(Caller(host, client))
             if outcome == "ok":
                 return value
         return None

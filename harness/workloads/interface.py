@@ -13,7 +13,7 @@ The rules: never send a request twice, and finish every call within its deadline
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 
 class SocketLike(Protocol):
@@ -180,3 +180,24 @@ class Clients(Protocol):
             OperationFailed: The server refused the session.  The errors of `connect` may propagate, too.
             ClientNotStarted: The client itself does not work.
         """
+
+
+class BurstLimits(NamedTuple):
+    """The most that bursts ask of a client: sessions on one server, and writes a second."""
+
+    sessions: int = 150
+    rate_per_s: float = 300.0
+
+
+@runtime_checkable
+class CostlyClients(Protocol):
+    """`Clients` that start a process for each session or operation."""
+
+    def burst_limits(self) -> BurstLimits:
+        """What a host can afford."""
+
+    def reserve(self, connect: Connect, sessions: int) -> None:
+        """Begin to prepare this many sessions for a burst.  Raises what `Clients.connect` does."""
+
+    def connect_reserved(self, connect: Connect, deadline_s: float) -> RegisterClient:
+        """Like `Clients.connect`, for a burst.  It never delays the other sessions."""

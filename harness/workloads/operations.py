@@ -1,25 +1,28 @@
-"""What the clients of a run share: how they open sessions and record operations, and what they know about values.
+"""How the clients of a run record their operations, and what ours know about values.
 
 Each operation is two ops in the history: `invoke` before the first byte is sent, and then `ok`, `fail` (it certainly
-did not happen) or `info` (unknown).  A value is *committed* once its write was acknowledged, or a read has found it.
+did not happen) or `info` (unknown).  A process belongs to one server, and does one operation at a time.  After an
+`info` the operation may still be in progress, so its process is never used again (Jepsen's rule).
+
+A value is *committed* once its write was acknowledged, or a read has found it.
 """
 
 from __future__ import annotations
 
 import itertools
 import threading
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from onethrone.checker.history import OpType, Writer
+from onethrone.checker.facts.clients import BUILT_IN
+from onethrone.checker.history import OpType
 from onethrone.harness import ConnectionRefused, HarnessError, UsageError
 from onethrone.harness.workloads.interface import (
     ClientError,
     ClientNotStarted,
     OperationFailed,
     OutcomeUnknown,
-    RegisterClient,
 )
 
 NO_SESSION = (OSError, EOFError, HarnessError, UsageError, ClientError)
@@ -27,6 +30,9 @@ NO_SESSION = (OSError, EOFError, HarnessError, UsageError, ClientError)
 
 UNDECIDED_MAX = 8
 """Number of the latest writes without a definite outcome that readers look for."""
+
+Record = Callable[[int, OpType, str, Any, str | None, str | None, int], object]
+"""Writes one op, given its process, type, f, value, server, error and age in ns: `Recorder.append_client`."""
 
 
 def blames_server(error: Exception) -> bool:
@@ -43,55 +49,90 @@ class IncompleteList(OutcomeUnknown):
 
 
 class Caller(NamedTuple):
-    """The process that invokes an operation, the host of its server, and its session there."""
+    """The host of a server, and a session there."""
+
+    host: str
+    client: Any
+
+
+class Invocation(NamedTuple):
+    """An operation in progress."""
 
     process: int
-    host: str
-    client: RegisterClient
-
-
-class Commit(NamedTuple):
-    """A value that has just become committed, and the server that said so."""
-
-    value: int
-    host: str
+    f: str
+    value: Any
+    server: str | None
 
 
 class Operations:
-    """Performs and records operations, for any number of threads.
+    """Records operations, for any number of threads."""
 
-    Args:
-        now: Gives nanoseconds since the run began, on the controller's clock.
-        on_commit: Called when a value has become committed, after the op that shows it is in the history.
-    """
-
-    def __init__(self, history: Writer, now: Callable[[], int], on_commit: Callable[[Commit], None]) -> None:
-        self._history = history
-        self._now = now
-        self._on_commit = on_commit
+    def __init__(self, record: Record, first_process: int = 0) -> None:
+        self._record = record
         self._lock = threading.Lock()
-        self._processes = itertools.count()
+        self._new_processes = itertools.count(first_process)
+        self._idle_processes: dict[str | None, list[int]] = defaultdict(list)
+        self.counts: dict[str, Counter[str]] = defaultdict(Counter)
+        """By operation, how many finished as "ok", "fail" and "info"."""
+        self.acknowledged: Counter[str | None] = Counter()
+        """By server, how many operations were `ok`, other than our reads."""
+
+    def invoke(self, f: str, value: Any, server: str | None, age_ns: int = 0) -> Invocation:
+        with self._lock:
+            idle = [] if age_ns else self._idle_processes[server]  # they may not have been idle for that long
+            process = idle.pop() if idle else next(self._new_processes)
+        self._record(process, "invoke", f, value, server, None, age_ns)
+        return Invocation(process, f, value, server)
+
+    def complete(self, invocation: Invocation, outcome: OpType, value: Any, error: str | None = None) -> None:
+        process, f, _, server = invocation
+        self._record(process, outcome, f, value, server, error, 0)
+        with self._lock:
+            self.counts[f][outcome] += 1
+            self.acknowledged[server] += outcome == "ok" and BUILT_IN.get(f) != "read"
+            self._idle_processes[server] += [] if outcome == "info" or f == "connect" else [process]
+
+    def perform(self, invocation: Invocation, call: Callable[[], object]) -> tuple[OpType, object]:
+        """Complete it with `call`, which gives the value of `ok` or raises `ClientError`.  Returns what is recorded."""
+        outcome: OpType = "ok"
+        try:
+            value, error = call(), None
+        except ClientError as failure:
+            outcome, error = outcome_of(failure), str(failure)
+            value = ranges(failure.values) if isinstance(failure, IncompleteList) else invocation.value
+        self.complete(invocation, outcome, value, error)
+        return outcome, value
+
+    def not_connected(
+        self, host: str, waited_ns: int, error: str, f: str = "connect", outcome: OpType = "fail"
+    ) -> None:
+        """Record that a client got no session from the server on a host, after waiting this long."""
+        self.complete(self.invoke(f, None, host, waited_ns), outcome, None, error)
+
+
+class RegisterOperations(Operations):
+    """Writes and reads values.  `on_commit` gets each newly committed value, after the op that shows it."""
+
+    def __init__(self, record: Record, on_commit: Callable[[int], None]) -> None:
+        super().__init__(record)
+        self._on_commit = on_commit
+        self._values_lock = threading.Lock()
         self._undecided: deque[int] = deque(maxlen=UNDECIDED_MAX)
         self.last_value = 0
         """The greatest value that a client has tried to write."""
+        self.last_acknowledged = 0
         self.committed: set[int] = set()
-        self.counts: dict[str, Counter[str]] = {f: Counter() for f in ("create", "read", "read-all")}
-        """By operation, how many finished as "ok", "fail" and "info"."""
-
-    def new_process(self) -> int:
-        with self._lock:
-            return next(self._processes)
 
     def undecided(self) -> list[int]:
         """The latest values whose writes are under way or ended as `info`, and which no read has found."""
-        with self._lock:
+        with self._values_lock:
             return list(self._undecided)
 
     def write(self, caller: Caller) -> tuple[OpType, int]:
         """Write the next unused value.  Returns the outcome and the value."""
-        with self._lock:  # so that no read asks for a value before its write is invoked
+        with self._values_lock:  # so that no read asks for a value before its write is invoked
             value = self.last_value + 1
-            self._append(caller, "invoke", "create", value)
+            invocation = self.invoke("create", value, caller.host)
             self.last_value = value
             self._undecided.append(value)
 
@@ -99,58 +140,42 @@ class Operations:
             caller.client.write(value)
             return value
 
-        outcome = self._complete(caller, "create", value, create)[0]
+        outcome = self.perform(invocation, create)[0]
+        if outcome == "ok":
+            self.last_acknowledged = value
         if outcome != "info":
-            self._decide(value, caller.host, is_committed=outcome == "ok")
+            self._decide(value, is_committed=outcome == "ok")
         return outcome, value
-
-    def not_connected(
-        self, process: int, host: str, waited_ns: int, error: str, f: str = "connect", outcome: OpType = "fail"
-    ) -> None:
-        """Record that a client got no session from the server on a host, after waiting this long."""
-        now = self._now()
-        self._history.append(process, "invoke", f, None, time=max(0, now - waited_ns), server=host)
-        self._history.append(process, outcome, f, None, time=now, server=host, error=error)
 
     def read(self, caller: Caller, value: int, call: Callable[[int], int | None]) -> OpType:
         """Look up a value with `call`, which raises `ClientError`."""
-        self._append(caller, "invoke", "read", [value, None])
-        outcome, result = self._complete(caller, "read", [value, None], lambda: [value, call(value)])
+        outcome, result = self.perform(self.invoke("read", [value, None], caller.host), lambda: [value, call(value)])
         if result == [value, value]:
-            self._decide(value, caller.host, is_committed=True)
+            self._decide(value, is_committed=True)
         return outcome
 
     def read_all(self, caller: Caller, call: Callable[[], Iterable[int]]) -> OpType:
         """List all values with `call`, which raises `ClientError`."""
-        self._append(caller, "invoke", "read-all", None)
-        return self._complete(caller, "read-all", None, lambda: ranges(call()))[0]
+        return self.perform(self.invoke("read-all", None, caller.host), lambda: ranges(call()))[0]
 
-    def _complete(self, caller: Caller, f: str, value: object, call: Callable[[], object]) -> tuple[OpType, object]:
-        """Record the outcome of `call`, which gives the value of `ok`.  Returns the outcome and its value."""
-        outcome: OpType = "ok"
-        error = None
-        try:
-            value = call()
-        except ClientError as failure:
-            outcome = "fail" if isinstance(failure, OperationFailed) else "info"
-            error = str(failure)
-            value = ranges(failure.values) if isinstance(failure, IncompleteList) else value
-        self._append(caller, outcome, f, value, error)
-        with self._lock:
-            self.counts[f][outcome] += 1
-        return outcome, value
-
-    def _append(self, caller: Caller, kind: OpType, f: str, value: object, error: str | None = None) -> None:
-        self._history.append(caller.process, kind, f, value, time=self._now(), server=caller.host, error=error)
-
-    def _decide(self, value: int, host: str, *, is_committed: bool) -> None:
-        with self._lock:
+    def _decide(self, value: int, *, is_committed: bool) -> None:
+        with self._values_lock:
             if value in self._undecided:
                 self._undecided.remove(value)
             if not is_committed or value in self.committed:
                 return
             self.committed.add(value)
-        self._on_commit(Commit(value, host))
+        self._on_commit(value)
+
+
+def outcome_of(error: BaseException) -> OpType:
+    return "fail" if isinstance(error, OperationFailed) else "info"
+
+
+def describe_outcomes(counts: Counter[str], ok: str) -> str:
+    """Such as "7 acknowledged, 1 failed", given the word for `ok`."""
+    words = {"ok": ok, "fail": "failed", "info": "with an unknown outcome"}
+    return ", ".join(f"{counts[outcome]} {word}" for outcome, word in words.items() if counts[outcome]) or "none"
 
 
 def ranges(values: Iterable[int]) -> list[list[int]]:

@@ -1,15 +1,18 @@
 """The register workload: clients write unique values, and look for them where they are most likely to be missing.
 
-The model.  Each client is a thread with one session on one server, which it never leaves.  The system's plug-in decides
-how a value is written and read (`harness.workloads.interface.Clients`).
+The model.  The system's plug-in decides how a value is written and read (`harness.workloads.interface.Clients`).
+These are the generators (`harness.workloads.workers`):
 
 *   Each server has a *writer*, or several.  Turns to write come at even intervals, and go to the writers that are free,
     so those that wait for a lost server leave no gap.  A writer whose write is not acknowledged tries again: soon while
     no server commits anything, and ever more rarely while others do.
-*   Each server has a *scout*, which writes at once when its server is elected.  It then takes turns until a writer is
-    back, since they may all wait for the old leader until their deadline.
 *   Each server has a *reader*.  When its turn has come, it waits for the next value to be committed, and asks for that.
     Sometimes it then asks for an older value, or for one whose write is undecided.
+*   A server that is elected gets a *scout*, which writes at once.  It then takes turns until a writer is back, since
+    they may all wait for the old leader until their deadline.
+*   A *probe* asks for the latest acknowledged value until it gets an answer.  A server gets one whenever it may be
+    behind without knowing it: when it restarts, when it is elected, and when its successor has acknowledged a write.
+*   If the system keeps lists, each server has an *appender* (`appends`).  All act at the same instants, to contend.
 
 A reader does not give up on a paused server, and does not ask a paused leader until it has been replaced:
 
@@ -20,49 +23,60 @@ A reader does not give up on a paused server, and does not ask a paused leader u
 The rules:
 
 1.  A value is written by one request, once.  A write with an unknown outcome is never retried.
-2.  A process does one operation at a time, and one that finished with `info` may still be in progress.  So after an
-    `info` the client continues as a new process (Jepsen's rule).
-3.  Opening a session is recorded only if a writer fails at it, and the server may be to blame (`connect`).
-4.  What clients know about leaders and pauses only aims their operations.  No verdict rests on it.
-5.  Clients rest while their server is no member.  When everything is healed, every member lists all its values
-    (`final_reads`).  Values are consecutive, so they are recorded as ranges: [[1, 599], [601, 700]].
-
-Example:
-
-    workload = Workload(["n1", "n2", "n3"], sessions, connect, history, now=run_clock)
-    workload.start()
-    ...
-    workload.stop(deadline_s=5)
-    workload.read_all(deadline_s=30)
+2.  Opening a session is recorded only if a writer fails at it, and the server may be to blame (`connect`).
+3.  What clients know about leaders and pauses only aims their operations.  No verdict rests on it.
+4.  When everything is healed, every member lists all its values (`final_reads`).  Values are consecutive, so they are
+    recorded as ranges: [[1, 599], [601, 700]].
 """
 
 from __future__ import annotations
 
-import logging
-import random
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from typing import NamedTuple
 
-from onethrone.checker.history import OpType, Writer
-from onethrone.harness import UsageError, describe_unexpected
+from onethrone.checker.history import OpType
+from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.connections import describe_error, disconnect
 from onethrone.harness.workloads.final_reads import FinalReads
-from onethrone.harness.workloads.interface import ClientNotStarted, Clients, OutcomeUnknown, RegisterClient, SocketLike
-from onethrone.harness.workloads.operations import NO_SESSION, Caller, Commit, Operations, blames_server
+from onethrone.harness.workloads.interface import (
+    BurstLimits,
+    ClientNotStarted,
+    Clients,
+    CostlyClients,
+    OutcomeUnknown,
+    RegisterClient,
+    SocketLike,
+)
+from onethrone.harness.workloads.operations import (
+    NO_SESSION,
+    Caller,
+    Record,
+    RegisterOperations,
+    blames_server,
+    describe_outcomes,
+)
+from onethrone.harness.workloads.workers import (
+    GENTLE_RATE_PER_S,
+    RECONNECT_PAUSE_S,
+    Steps,
+    Turns,
+    UnusableClients,
+    Worker,
+    Workload,
+    WorkloadOptions,
+)
 
-LOG = logging.getLogger("onethrone.workload")
-
-GENTLE_RATE_PER_S = 10.0
-"""The default rate of clients that may be costly, and on servers that are somebody else's."""
 BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 15.0
 """The default pace of lightweight clients: writes in all, and reads on each server.  Every 100 ms then hold a write,
 and most hold a read on each server (tests/benchmarks/test_clients.py)."""
 BRISK_VALUES_MAX = 20_000
-"""After this many values, about 17 minutes, the pace falls to `GENTLE_RATE_PER_S`: servers keep every value, and the
-history grows by 50 MB an hour."""
-RECONNECT_PAUSE_S = 0.2
-"""Seconds between a client's attempts to open a session, and minimum seconds between tries of a write that fails."""
+"""After this many values, about 17 minutes without bursts, the pace falls to `GENTLE_RATE_PER_S`, in bursts too:
+servers keep every value, and the history grows by 50 MB an hour."""
+APPEND_TURNS, APPEND_PERIOD_S_MIN = 5, 0.5
+"""The time between an appender's operations, in turns to write, and in seconds at least."""
 RETRY_TURNS = 2.5
 """At a low rate, the tries of a write that fails are this many turns apart: 0.5 s at `GENTLE_RATE_PER_S`."""
 REST_S_MAX = 8.0
@@ -75,9 +89,11 @@ REFUSED_TURNS = 3
 """A reader waits this many times as long after a refusal, since some followers refuse every read."""
 PAUSED_READ_S = 120.0
 """Maximum number of seconds that a read waits for a paused server."""
-LEADER_POLL_S = 0.05
+PROBE_PAUSE_S = 0.02
+"""Seconds before a probe's second try.  The pause then doubles, up to `RECONNECT_PAUSE_S`."""
+PROBE_READS_MAX = 5
 SCOUT_S = 5.0
-"""Maximum number of seconds for which a scout writes after an election."""
+"""Maximum number of seconds for which a scout or a probe keeps trying."""
 CLIENT_START_S, CLIENT_RETRY_S = 60.0, 5.0
 """Maximum number of seconds that a run waits for clients that are starting, and for clients that fail to."""
 
@@ -85,133 +101,134 @@ ConnectTo = Callable[[str, int], SocketLike]
 """Opens a connection to a port of a host, within a deadline of its own; raises OSError, EOFError or HarnessError."""
 
 
-class UnusableClients(UsageError):
-    """The system's client starts on no host."""
+class ClusterNews(NamedTuple):
+    """What clients know about the servers.
 
-
-class Workload:
-    """The clients of one run.
-
-    Args:
-        now: Gives nanoseconds since the run began, on the controller's clock.
-        workers: The number of writers.  Each server gets one, even if that makes more.
-        rate_per_s: Operations a second, of all clients together; half are writes.  None: the brisk pace.
+    Attributes:
         leader: Gives the host that was elected last, if that is known and it still leads.
         is_paused: Whether a fault may be pausing the server on a host.
-        is_member: Whether a host's server is a member now.  The clients of any other host rest.
+        restarts: How often the server on a host has been started again.
+        wait: Returns once a condition on these holds, or after some seconds.  It may return earlier.
     """
+
+    leader: Callable[[], str | None] = lambda: None
+    is_paused: Callable[[str], bool] = lambda _: False
+    restarts: Callable[[str], int] = lambda _: 0
+    wait: Callable[[Callable[[], bool], float], object] = lambda *_: time.sleep(PROBE_PAUSE_S)
+
+
+class RegisterWorkload(Workload):
+    """Half of `options.rate_per_s` are writes; None is the brisk pace.
+
+    Args:
+        leader_reads: Whether followers may refuse the final reads.
+        appends: Whether the sessions implement `ListClient`.
+    """
+
+    operations: RegisterOperations
 
     def __init__(
         self,
         hosts: Sequence[str],
         clients: Clients,
         connect: ConnectTo,
-        history: Writer,
-        now: Callable[[], int],
+        record: Record,
+        options: WorkloadOptions,
+        cluster: ClusterNews,
         *,
-        workers: int = 3,
-        rate_per_s: float | None = GENTLE_RATE_PER_S,
-        deadline_s: float = 2.0,
-        seed: int = 0,
-        leader: Callable[[], str | None] = lambda: None,
-        is_paused: Callable[[str], bool] = lambda _: False,
-        is_member: Callable[[str], bool] = lambda _: True,
+        leader_reads: bool = False,
+        appends: bool = False,
     ) -> None:
-        self._hosts = list(hosts)
+        super().__init__(hosts, RegisterOperations(record, self._on_commit), options)
         self._clients = clients
+        self._costly = clients if isinstance(clients, CostlyClients) else None
         self._connect = connect
-        self._deadline_s = deadline_s
-        self._seed = seed
-        self._leader = leader
-        self._is_paused = is_paused
-        self._is_member = is_member
-        self._stop = threading.Event()
-        self._operations = Operations(history, now, self._on_commit)
-        self._news = threading.Condition()
-        self._newest: Commit | None = None
+        self._cluster = cluster
+        self._leader_reads = leader_reads
+        self._appends = Appends() if appends else None
+        self._turns = Turns()
+        self._changed = threading.Condition()
+        self._newest = 0
+        """The value that was committed last."""
         self._scouted = 0
         """Number of leaders through which a scout has written.  The first value of each is read at once."""
-        self._written = 0
-        """Number of the writers' writes that were acknowledged."""
-        self._next_turn = 0.0
-        """When the first turn to write is due that nobody has taken, by `time.monotonic`."""
-        self._workers = workers
-        self._rate_per_s = rate_per_s
+        self._written_at = 0.0
+        """When a writer's write was last acknowledged, by `time.monotonic`."""
         self._readers: list[_Reader] = []
-        self._threads: list[_ClientThread] = []
-        self.counts = self._operations.counts
-        """By operation, how many finished as "ok", "fail" and "info"; updated while the clients run."""
-        self.errors: list[str] = []
-        """The errors of clients that crashed, for example because the history could not be written.  Normally empty."""
+
+    def start(self) -> None:
+        if not self._readers:
+            self.await_clients()
+        self._turns, self._readers = Turns(), [_Reader(self, host) for host in self.hosts]
+        super().start()
+        self.spawn("watcher", "", partial(self._watch, *self._situation()))
+        for host, reader in zip(self.hosts, self._readers, strict=True):
+            self.spawn(f"reader-{host}", host, reader.generate)
+            if self._appends:
+                self.spawn(f"appender-{host}", host, partial(self._append, self._appends))
 
     def await_clients(self) -> None:
         """Wait until a client has started on some host.  Raises UnusableClients if it fails to on every host."""
         started = time.monotonic()
         while time.monotonic() - started < CLIENT_START_S:
-            errors = [self._session_error(host) for host in self._members()]
+            errors = [self._session_error(host) for host in self.members()]
             if not all(isinstance(error, ClientNotStarted | TimeoutError) for error in errors):
                 return
             waited_s = time.monotonic() - started
             if all(isinstance(error, ClientNotStarted) for error in errors) and waited_s >= CLIENT_RETRY_S:
                 raise UnusableClients(
-                    f"the client starts on no host; on {self._hosts[0]}: {errors[0]}",
+                    f"the client starts on no host; on {self.hosts[0]}: {errors[0]}",
                     remedy="No fault was injected. Correct the client, and try it with `onethrone system check`.",
                 )
             time.sleep(RECONNECT_PAUSE_S)
 
-    def start(self) -> None:
-        """Start the clients, and return immediately.  After `stop`, new clients go on with the next value."""
-        self._stop, self._next_turn, hosts = threading.Event(), 0.0, self._hosts
-        writers = [_Writer(self, f"writer-{n}", hosts[n % len(hosts)]) for n in range(max(self._workers, len(hosts)))]
-        self._readers = [_Reader(self, host) for host in hosts]
-        self._threads = [*writers, *self._readers, *(_Scout(self, f"scout-{host}", host) for host in hosts)]
-        for client in self._threads:
-            client.thread.start()
+    def stop(self, deadline_s: float | None = None) -> bool:
+        """An operation in progress becomes `info`."""
+        with self._changed:
+            self._stop.set()
+            self._changed.notify_all()
+        return super().stop(deadline_s)
 
-    def stop(self, deadline_s: float = 10.0) -> bool:
-        """Stop every client.  An operation in progress becomes `info`.  Returns whether all stopped in time."""
-        self._stop.set()
-        with self._news:
-            self._news.notify_all()
-        for client in self._threads:
-            client.abort()
-        deadline = time.monotonic() + deadline_s
-        for client in self._threads:
-            if client.thread.ident is not None:
-                client.thread.join(max(0.0, deadline - time.monotonic()))
-        return not any(client.thread.is_alive() for client in self._threads)
-
-    def read_all(
-        self, deadline_s: float = 30.0, *, leader_reads: bool = False, without: Collection[str] = ()
-    ) -> dict[str, str]:
-        """Make the final reads, after `stop`.  Returns the hosts that have none, each with the reason.
-
-        With `leader_reads`, followers may refuse.  The hosts in `without` are not asked.
-        """
-        hosts = [host for host in self._members() if host not in without]
-        reads = FinalReads(hosts, self._operations, self._session, self._leader(), leader_reads=leader_reads)
+    def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
+        hosts, leader = [host for host in self.members() if host not in without], self._cluster.leader()
+        reads = FinalReads(hosts, self.operations, self._session, leader, leader_reads=self._leader_reads)
         return reads.run(deadline_s)
 
-    def _members(self) -> list[str]:
-        return list(filter(self._is_member, self._hosts))
+    def describe(self) -> str:
+        return f"writes: {describe_outcomes(self.operations.counts['create'], 'acknowledged')}"
 
-    def _periods_s(self) -> tuple[float, float]:
-        """Seconds between the turns of all writers, and between those of one reader."""
-        if self._rate_per_s is None and self._operations.last_value < BRISK_VALUES_MAX:
-            return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
-        period_s = 2 / (self._rate_per_s or GENTLE_RATE_PER_S)
-        return period_s, (1 + SECOND_READS) * len(self._members()) * period_s
+    # ---- the client ----
 
-    def _take_turn(self) -> float:
-        """Reserve the next turn to write, and return the seconds until it.  Turns that nobody took are not made up."""
-        with self._news:
-            now = time.monotonic()
-            due = max(self._next_turn, now)
-            self._next_turn = due + self._periods_s()[0]
-        return due - now
+    def open(self, worker: Worker) -> RegisterClient:
+        def connect(port: int) -> SocketLike:
+            connection = self._connect(worker.host, port)
+            worker.interrupt = partial(disconnect, connection)
+            if worker.stopping.is_set():  # too late for `stop` to do it
+                worker.interrupt()
+            return connection
+
+        open_session = self._costly.connect_reserved if self._costly and worker.in_burst else self._clients.connect
+        session = open_session(connect, worker.deadline_s)
+        worker.interrupt = session.abort
+        return session
+
+    def close(self, worker: Worker) -> None:
+        worker.interrupt()
+
+    def write(self, caller: Caller) -> OpType:
+        return self.operations.write(caller)[0]
+
+    def burst_limits(self) -> BurstLimits:
+        limits = self._costly.burst_limits() if self._costly else BurstLimits()
+        is_full = self.operations.last_value >= BRISK_VALUES_MAX
+        return limits._replace(rate_per_s=GENTLE_RATE_PER_S) if is_full else limits
+
+    def reserve(self, host: str, sessions: int) -> None:
+        if self._costly:
+            self._costly.reserve(partial(self._connect, host), sessions)
 
     def _session(self, host: str) -> RegisterClient:
-        return self._clients.connect(lambda port: self._connect(host, port), self._deadline_s)
+        return self._clients.connect(lambda port: self._connect(host, port), self.options.deadline_s)
 
     def _session_error(self, host: str) -> Exception | None:
         try:
@@ -220,238 +237,185 @@ class Workload:
             return error
         return None
 
-    def _on_commit(self, commit: Commit) -> None:
-        with self._news:
-            self._newest = commit
-            self._news.notify_all()
+    # ---- the generators ----
+
+    def generate(self, worker: Worker) -> Steps:
+        while worker.await_membership() and worker.sleep(self._take_turn()):
+            yield from self._write_until_acknowledged(worker)
+            self._written_at = time.monotonic()
+
+    def _write_until_acknowledged(self, worker: Worker) -> Steps:
+        """Only the first try has a turn, so a server that fails takes none from the others."""
+        rest_s = 0.0
+        while worker.await_membership():
+            began, newest = time.monotonic(), self._newest
+            yield from self._try_write(worker)
+            if worker.outcome == "ok":
+                return
+            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0])
+            worker.sleep(began + retry_s - time.monotonic())
+            rest_s = 0.0 if self._newest == newest else min(2 * rest_s + retry_s, REST_S_MAX)
+            while self._newest != newest and time.monotonic() < began + rest_s:
+                newest = self._newest
+                worker.sleep(retry_s)
+
+    def _try_write(self, worker: Worker) -> Steps:
+        began_ns = time.monotonic_ns()
+        yield self.write
+        if worker.error and blames_server(worker.error):
+            self.operations.not_connected(worker.host, time.monotonic_ns() - began_ns, describe_error(worker.error))
+
+    def _situation(self) -> tuple[str | None, dict[str, int]]:
+        return self._cluster.leader(), {host: self._cluster.restarts(host) for host in self.hosts}
+
+    def _watch(self, leader: str | None, restarts: dict[str, int], worker: Worker) -> Steps:
+        """Send out the scouts and the probes."""
+
+        def has_changed() -> bool:
+            return self._situation() != (leader, restarts)
+
+        last_leader = leader
+        while not worker.stopping.is_set():
+            self._cluster.wait(has_changed, RECONNECT_PAUSE_S)
+            leader_before, restarts_before = leader, restarts
+            leader, restarts = self._situation()
+            for host in self.hosts:
+                is_elected = host == leader != leader_before
+                if is_elected or restarts[host] != restarts_before[host]:
+                    self.spawn(f"probe-{host}", host, self._probe)
+                if is_elected:
+                    self.spawn(
+                        f"scout-{host}", host, partial(self._scout, None if host == last_leader else last_leader)
+                    )
+            last_leader = leader or last_leader
+        yield from ()
+
+    def _scout(self, deposed: str | None, worker: Worker) -> Steps:
+        until = time.monotonic() + SCOUT_S
+        first_at: float | None = None
+        while self._cluster.leader() == worker.host and time.monotonic() < until:
+            yield from self._try_write(worker)
+            if worker.outcome == "ok" and first_at is None:
+                first_at = time.monotonic()
+                with self._changed:
+                    self._scouted += 1
+                    self._changed.notify_all()
+                if deposed and not self._cluster.is_paused(deposed):
+                    self.spawn(f"probe-{deposed}", deposed, partial(self._probe, within_s=RECONNECT_PAUSE_S))
+            pause_s = self._take_turn() if worker.outcome == "ok" else RECONNECT_PAUSE_S
+            worker.sleep(min(pause_s, until - time.monotonic()))
+            if first_at is not None and self._written_at > first_at:
+                return
+
+    def _probe(self, worker: Worker, within_s: float = SCOUT_S) -> Steps:
+        """It has a session of its own, since the reader may wait for an answer that an election has swallowed."""
+        operations, until, pause_s, reads = self.operations, time.monotonic() + within_s, PROBE_PAUSE_S, 0
+        while operations.last_acknowledged and reads < PROBE_READS_MAX and time.monotonic() < until:
+            yield lambda caller: operations.read(caller, operations.last_acknowledged, caller.client.read)
+            if worker.outcome in ("ok", "info"):
+                return
+            worker.sleep(pause_s)
+            pause_s, reads = min(2 * pause_s, RECONNECT_PAUSE_S), reads + (worker.outcome == "fail")
+
+    def _append(self, appends: Appends, worker: Worker) -> Steps:
+        def step(caller: Caller) -> OpType:
+            invocation = self.operations.invoke(*appends.generate(worker.random), caller.host)
+            return self.operations.perform(invocation, partial(appends.invoke, caller.client, invocation.value))[0]
+
+        while worker.await_membership():
+            period_s = max(APPEND_PERIOD_S_MIN, APPEND_TURNS * self._periods_s()[0])
+            worker.sleep(period_s - time.monotonic() % period_s)
+            yield step
+
+    def _periods_s(self) -> tuple[float, float]:
+        """Seconds between the turns of all writers, and between those of one reader."""
+        if self.options.rate_per_s is None and self.operations.last_value < BRISK_VALUES_MAX:
+            return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
+        period_s = 2 / (self.options.rate_per_s or GENTLE_RATE_PER_S)
+        return period_s, (1 + SECOND_READS) * len(self.members()) * period_s
+
+    def _take_turn(self) -> float:
+        return self._turns.take(self._periods_s()[0])
+
+    def _on_commit(self, value: int) -> None:
+        with self._changed:
+            self._newest = value
+            self._changed.notify_all()
         for reader in self._readers:
             reader.abandon_if_overdue()
 
 
-class _ClientThread:
-    """One thread, with a process number and at most one session, on `_host`."""
-
-    def __init__(self, workload: Workload, name: str, host: str) -> None:
+class _Reader:
+    def __init__(self, workload: RegisterWorkload, host: str) -> None:
         self._workload = workload
-        self._operations = workload._operations
-        self._stop = workload._stop
-        self._random = random.Random(f"{workload._seed} {name}")
         self._host = host
-        self._client: RegisterClient | None = None
-        self._connection: SocketLike | None = None
-        self._process = self._operations.new_process()
-        self.thread = threading.Thread(target=self._run, name=name, daemon=True)
-
-    def abort(self) -> None:
-        """Interrupt the operation in progress, or the opening of a session.  Any thread may call this."""
-        client, connection = self._client, self._connection
-        if client is not None:
-            client.abort()
-        elif connection is not None:
-            disconnect(connection)
-
-    def _run(self) -> None:
-        try:
-            self._work()
-        except Exception as error:  # a client that died silently would make the run look healthy
-            LOG.exception("%s crashed", self.thread.name)
-            self._workload.errors.append(f"{self.thread.name}: {describe_unexpected(error)}")
-        finally:
-            self._drop_session()
-
-    def _work(self) -> None:
-        raise NotImplementedError
-
-    def _caller(self, deadline_s: float) -> Caller | None:
-        """Opens a session if there is none.  None if that fails, or if the workload is to stop."""
-        if not self._await_membership():
-            return None
-        began_ns = time.monotonic_ns()
-        try:
-            if self._client is None:
-                self._client = self._workload._clients.connect(self._connect, deadline_s)
-        except NO_SESSION as error:
-            LOG.debug("%s: no session on %s: %s", self.thread.name, self._host, error)
-            self._drop_session()
-            self._on_no_session(error, time.monotonic_ns() - began_ns)
-            return None
-        return None if self._stop.is_set() else Caller(self._process, self._host, self._client)
-
-    def _await_membership(self) -> bool:
-        """Rests without a session while its server is no member.  False if the workload is to stop meanwhile."""
-        while not self._workload._is_member(self._host):
-            self._drop_session()
-            if self._stop.wait(RECONNECT_PAUSE_S):
-                return False
-        return True
-
-    def _on_no_session(self, error: Exception, waited_ns: int) -> None:
-        """Only the attempts of writers are evidence."""
-
-    def _connect(self, port: int) -> SocketLike:
-        connection = self._connection = self._workload._connect(self._host, port)
-        if self._stop.is_set():  # too late for `abort`
-            disconnect(connection)
-        return connection
-
-    def _finish(self, caller: Caller, outcome: OpType) -> None:
-        if outcome == "info":
-            self._process = self._operations.new_process()
-        if not caller.client.usable:
-            self._drop_session()
-
-    def _drop_session(self) -> None:
-        self.abort()
-        self._client = self._connection = None
-
-
-class _Writer(_ClientThread):
-    def _work(self) -> None:
-        workload = self._workload
-        while self._await_membership() and not self._stop.wait(workload._take_turn()):
-            if self._write_until_acknowledged():
-                with workload._news:
-                    workload._written += 1
-
-    def _write_until_acknowledged(self) -> bool:
-        """Only the first try has a turn, so a server that fails takes none from the others.  False: it is to stop."""
-        workload, rest_s = self._workload, 0.0
-        while not self._stop.is_set():
-            began, newest = time.monotonic(), workload._newest
-            if self._write():
-                return True
-            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * workload._periods_s()[0])
-            self._stop.wait(max(0.0, began + retry_s - time.monotonic()))
-            rest_s = 0.0 if workload._newest is newest else min(2 * rest_s + retry_s, REST_S_MAX)
-            while workload._newest is not newest and time.monotonic() < began + rest_s and not self._stop.is_set():
-                newest = workload._newest
-                self._stop.wait(retry_s)
-        return False
-
-    def _on_no_session(self, error: Exception, waited_ns: int) -> None:
-        if blames_server(error) and not self._stop.is_set():
-            self._operations.not_connected(self._process, self._host, waited_ns, describe_error(error))
-
-    def _write(self) -> bool:
-        """Try once, and return whether the write was acknowledged."""
-        caller = self._caller(self._workload._deadline_s)
-        if caller is None:
-            return False
-        outcome = self._operations.write(caller)[0]
-        self._finish(caller, outcome)
-        return outcome == "ok"
-
-
-class _Scout(_Writer):
-    def _work(self) -> None:
-        led = self._leads()
-        while not self._stop.wait(LEADER_POLL_S):
-            leads = self._leads()
-            if leads and not led:
-                self._stand_in()
-                self._drop_session()
-            led = leads and self._leads()
-
-    def _leads(self) -> bool:
-        return self._workload._leader() == self._host and self._workload._is_member(self._host)
-
-    def _stand_in(self) -> None:
-        """Write through a new leader, until a writer has done so as well."""
-        workload, until = self._workload, time.monotonic() + SCOUT_S
-        written: int | None = None
-        while self._leads() and time.monotonic() < until and written in (None, workload._written):
-            if not self._write():
-                pause_s = RECONNECT_PAUSE_S
-            else:
-                if written is None:
-                    with workload._news:
-                        written = workload._written
-                        workload._scouted += 1
-                        workload._news.notify_all()
-                pause_s = workload._take_turn()
-            if self._stop.wait(min(pause_s, until - time.monotonic())):
-                return
-
-
-class _Reader(_ClientThread):
-    def __init__(self, workload: Workload, host: str) -> None:
-        super().__init__(workload, f"reader-{host}", host)
         self._scouted = 0
-        self._overdue_at: float | None = None
-        """When the read in progress may be abandoned, by `time.monotonic`."""
+        self._reading: RegisterClient | None = None
+        """The session of the read in progress."""
+        self._overdue_at = 0.0
+        """When that read may be abandoned, by `time.monotonic`."""
         self._abandoned = False
-
-    @property
-    def _period_s(self) -> float:
-        return self._workload._periods_s()[1]
 
     def abandon_if_overdue(self) -> None:
         """Give up the read in progress, to make room for one of a newer value.  Any thread may call this."""
-        with self._workload._news:
-            if self._overdue_at is not None and self._workload._is_paused(self._host):
-                self._overdue_at = time.monotonic() + self._workload._deadline_s
+        with self._workload._changed:
+            if (client := self._reading) is not None and self._workload._cluster.is_paused(self._host):
+                self._overdue_at = time.monotonic() + self._workload.options.deadline_s
                 return
-            if self._overdue_at is None or time.monotonic() < self._overdue_at:
+            if client is None or time.monotonic() < self._overdue_at:
                 return
-            self._abandoned, self._overdue_at, client = True, None, self._client
-        if client is not None:
-            client.abort()
+            self._abandoned, self._reading = True, None
+        client.abort()
 
-    def _work(self) -> None:
-        due = time.monotonic()
-        while not self._stop.is_set():
-            caller = self._caller(PAUSED_READ_S)
-            if caller is None:
-                self._stop.wait(RECONNECT_PAUSE_S)
-            if caller is None or (commit := self._await_turn(due)) is None:
-                continue
-            outcome = self._read(caller, commit.value)
-            if outcome == "ok" and self._client and self._random.random() < SECOND_READS and not self._stop.is_set():
-                self._read(caller, self._second_value())
-            turns = REFUSED_TURNS if outcome == "fail" else 1
-            due = max(min(due, time.monotonic()), time.monotonic() - self._period_s / 2) + turns * self._period_s
+    def generate(self, worker: Worker) -> Steps:
+        due, worker.deadline_s = time.monotonic(), PAUSED_READ_S
+        while worker.await_membership():
+            period_s = self._workload._periods_s()[1]
+            if not worker.open():
+                worker.sleep(RECONNECT_PAUSE_S)
+            elif value := self._await_turn(worker, due, period_s):
+                yield partial(self._read, value)
+                turns = REFUSED_TURNS if worker.outcome == "fail" else 1
+                if worker.outcome == "ok" and not self._abandoned and worker.random.random() < SECOND_READS:
+                    yield partial(self._read, self._second_value(worker))
+                if self._abandoned:
+                    self._abandoned = False
+                    worker.drop_session()
+                due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + turns * period_s
 
-    def _await_turn(self, due: float) -> Commit | None:
-        """The value to read: the first one that is committed after `due`, or else the newest.  None: not yet."""
-        workload = self._workload
+    def _await_turn(self, worker: Worker, due: float, period_s: float) -> int:
+        """The value to read: the first one that is committed after `due`, or else the newest.  0: none yet."""
+        workload, cluster = self._workload, self._workload._cluster
 
         def is_urgent() -> bool:
-            return self._stop.is_set() or workload._scouted != self._scouted
+            return worker.stopping.is_set() or workload._scouted != self._scouted
 
-        with workload._news:
-            workload._news.wait_for(is_urgent, due - time.monotonic())
+        with workload._changed:
+            workload._changed.wait_for(is_urgent, due - time.monotonic())
             before = workload._newest
-            is_new = workload._news.wait_for(lambda: is_urgent() or workload._newest is not before, self._period_s)
+            is_new = workload._changed.wait_for(lambda: is_urgent() or workload._newest != before, period_s)
             self._scouted, newest = workload._scouted, workload._newest
-        if self._stop.is_set() or (workload._is_paused(self._host) and not (is_new and self._is_replaced())):
-            return None
-        return newest if workload._is_member(self._host) else None
+        return newest if not cluster.is_paused(self._host) or (is_new and cluster.leader() != self._host) else 0
 
-    def _is_replaced(self) -> bool:
-        return self._workload._leader() != self._host
+    def _second_value(self, worker: Worker) -> int:
+        undecided, last = self._workload.operations.undecided(), self._workload.operations.last_value
+        if undecided and worker.random.random() < 0.5:
+            return worker.random.choice(undecided)
+        return worker.random.randint(max(1, last - RECENT + 1), last)
 
-    def _second_value(self) -> int:
-        undecided, last = self._operations.undecided(), self._operations.last_value
-        if undecided and self._random.random() < 0.5:
-            return self._random.choice(undecided)
-        return self._random.randint(max(1, last - RECENT + 1), last)
+    def _read(self, value: int, caller: Caller) -> OpType:
+        client: RegisterClient = caller.client
 
-    def _read(self, caller: Caller, value: int) -> OpType:
         def call(value: int) -> int | None:
-            self._overdue_at = time.monotonic() + self._workload._deadline_s
+            self._overdue_at, self._reading = time.monotonic() + self._workload.options.deadline_s, client
             try:
-                return caller.client.read(value)
+                return client.read(value)
             except OutcomeUnknown:
                 if self._abandoned:
                     raise OutcomeUnknown("no answer in time") from None
                 raise
             finally:
-                with self._workload._news:
-                    self._overdue_at = None
+                with self._workload._changed:
+                    self._reading = None
 
-        outcome = self._operations.read(caller, value, call)
-        self._finish(caller, outcome)
-        if self._abandoned:
-            self._abandoned = False
-            self._drop_session()
-        return outcome
+        return self._workload.operations.read(caller, value, call)

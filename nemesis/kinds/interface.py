@@ -268,6 +268,9 @@ class Kind:
     changes_members: ClassVar[bool] = False
     """Whether it is a procedure that adds or removes a member (`nemesis.kinds.members`)."""
 
+    is_load: ClassVar[bool] = False
+    """Whether it only adds work for the servers.  It then counts as no fault, and only scenarios draw it."""
+
     hides_server: ClassVar[bool] = False
     """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
 
@@ -331,7 +334,7 @@ class Kind:
             yield "its `request` has no `do`, the name of an action"
         if self.backends and all(backend.is_prepared for backend in self.backends) and not self.not_attached:
             yield "it has no `not_attached`, although only a server that the run starts can be prepared for it"
-        if not self.templates:
+        if not (self.templates or self.is_load):
             yield "no storm could draw it; give it a template, such as `others = (FaultTemplate(name, 'leader'),)`"
         if not self._overrides(Kind, "effects", "requests", "describe"):
             yield "derive it from OnServers or OnLinks, or define `effects`, `requests` and `describe`"

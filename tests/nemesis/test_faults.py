@@ -164,6 +164,7 @@ def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_ask
         "step-down",
         "releases",
         "members",
+        "clients",
         "freeze",
         "power",
         "host-clock",

@@ -189,7 +189,7 @@ def test_a_long_run_has_every_kind_and_pairs_and_is_a_valid_file(stores: int) ->
     assert any(not (fault.after or fault.when) for fault in schedule.faults), "one starts on top of another"
 
 
-@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if not kind.alone])
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.templates and not kind.alone])
 def test_each_kind_makes_a_schedule_by_itself(kind: str) -> None:
     schedule = drawn(1, kinds=(kind,), duration_s=300.0)
     assert parse(schedule.to_json()) == schedule

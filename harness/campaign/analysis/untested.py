@@ -133,7 +133,7 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
 
 
 def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
-    missing = [kind for kind in KINDS if kind not in covered.faults]
+    missing = [kind for kind in KINDS if kind not in covered.faults and not KINDS[kind].is_load]
     yield from (("fault", kind, "never took effect") for kind in missing if kind in covered.refused)
     missing = [kind for kind in missing if kind not in covered.refused]
     yield from (("fault", kind, "never drawn") for kind in missing if kind in planned)

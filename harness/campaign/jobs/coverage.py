@@ -134,7 +134,7 @@ class Coverage(msgspec.Struct):
         del self.slowest[SLOWEST:]
 
     def record_fault(self, fault: InjectedFault) -> None:
-        if fault.outcome == "verified" and not fault.met_nothing:
+        if fault.counts:
             target = fault.aimed_at or LINKS
             add_counts(
                 self.faults.setdefault(fault.kind, {}), {target if target in (*TARGETS, LINKS) else SUBSTITUTE: 1}

@@ -136,7 +136,7 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
 def _uncommon(run: Plan, kinds: set[str]) -> list[str]:
     system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
     usual_host |= {RESOLVER.name: ""} if is_lab(host_spec(run.hosts)) else {}
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system)
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system, run)
     return [kind for kind in run_schedule.impossible_kinds(system, capabilities) if kind in kinds]
 
 

@@ -20,7 +20,9 @@ def around(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     timeline, until = group.record.timeline, violation.time
     since = min([until, *(op.time for op in proof)])
     earlier = [
-        fault for fault in timeline.faults.values() if fault.outcome == "verified" and fault.took_effect <= until
+        fault
+        for fault in timeline.faults.values()
+        if fault.outcome == "verified" and not fault.is_load and fault.took_effect <= until
     ]
     during = [fault for fault in earlier if timeline.until(fault) >= since][:2]
     faults = during or earlier[-1:]

@@ -1,4 +1,4 @@
-"""Takes each request of a fault to whoever applies it: an injector, the power command, or the mover of hosts."""
+"""Takes each request of a fault to whoever applies it: an injector, the power command, the mover, or the workload."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.runs.faults.power_faults import PowerFaults
 from onethrone.harness.runs.faults.rejoin_checks import RejoinChecks
@@ -25,6 +26,7 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis.faults import BACKENDS, KINDS, Request, When
 from onethrone.nemesis.kinds.backends import SNAPSHOTS
 from onethrone.nemesis.kinds.interface import POWER_COMMAND
+from onethrone.nemesis.kinds.load import WORKLOAD
 
 CLOCK_ACTIONS = {kind.request["do"] for kind in KINDS.values() if kind.effect == "clock"}
 """The requests after which a server's lines may have wrong times."""
@@ -58,6 +60,7 @@ class FaultRouter:
             cluster, injectors, plan.nemesis.heal_after_s, self._on_power_loss, reboot, self._log_tails
         )
         self.moves = Moves(cluster, injectors, installation.specs, installation.directory)
+        self.loads: Loads | None = None
         self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail)
 
     def prepare_backends(self, deadline_s: float) -> None:
@@ -102,6 +105,8 @@ class FaultRouter:
         requests = {host: self._completed(host, request) for host, request in requests.items()}
         if any(_is_for_power_command(request) for request in requests.values()):
             return self.power.send_all(requests)
+        if self.loads and any(request.get("by") == WORKLOAD for request in requests.values()):
+            return self.loads.send_all(requests)
         if self.moves.handles(requests):
             return self.moves.send_all(requests, deadline_s)
         self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}

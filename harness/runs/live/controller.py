@@ -35,7 +35,7 @@ from onethrone.harness.runs.live.session import Session
 from onethrone.harness.runs.options import plan_of, results_of
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
-from onethrone.harness.workloads.registers import Workload
+from onethrone.harness.workloads.workers import Workload
 
 REQUESTS_END_S = 60.0
 """Seconds that the end of a run waits for the requests that are under way."""

@@ -25,7 +25,7 @@ from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.judging import write_verdict
 from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
-from onethrone.harness.workloads.registers import Workload
+from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.formatting import join_names
 
 CHECKPOINTS = "checkpoints"
@@ -155,9 +155,11 @@ class Session:
     def note(self, text: str) -> None:
         self._phases.recorder.append_note(text)
 
-    def record(self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None) -> None:
+    def record(
+        self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None, age_ns: int
+    ) -> None:
         server = None if server is None else self._host(server)
-        self._phases.recorder.append_custom(process, kind, f, value, server, error)
+        self._phases.recorder.append_client(process, kind, f, value, server, error, age_ns)
 
     def workload_failed(self, errors: list[str]) -> None:
         self._phases.own_errors[:] = errors

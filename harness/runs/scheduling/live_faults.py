@@ -20,6 +20,7 @@ from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis import SEED_MAX, scenarios, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.backends import CLIENTS
 from onethrone.nemesis.kinds.interface import ENDLESS_S
 from onethrone.nemesis.kinds.members import MemberKind
 from onethrone.nemesis.kinds.new_address import LATE_S
@@ -66,6 +67,9 @@ class LiveFaults:
         self._ensemble = ensemble
         self._hosts = host_names(plan)
         self.capabilities = {host: _announced(plan.nemesis.kinds, own) for host, own in capabilities.items()}
+        if plan.workload.custom_client:
+            for own in self.capabilities.values():
+                own[CLIENTS.name] = "a custom workload runs in the test's process, out of the controller's reach"
         lease_s = profile.lease_time_s
         servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
         empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)

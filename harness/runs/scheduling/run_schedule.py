@@ -51,7 +51,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.nemesis import member_rounds, possible_changes, target_lists
 from onethrone.nemesis.faults import BACKENDS, KINDS, Fault, conflicts
-from onethrone.nemesis.kinds.backends import DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.kinds.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.kinds.members import SAME, MemberKind
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
@@ -206,7 +206,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
         yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
-def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
+def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | None = None) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, without those that no fault can use on this system.
 
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
@@ -232,11 +232,20 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
         elif why := services.why_no_data_faults(server):
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
+        own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
         own[RELEASES.name] = mixed.why_no_upgrade(system, name)
         own[MEMBERS.name] = why_no_membership(system, name)
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
+
+
+def _why_no_clients(system: System, host: str, plan: Plan) -> str:
+    if host in system.profile().candidates:
+        return "a candidate has no clients"
+    if not plan.workload.is_default:
+        return "" if plan.workload.custom_client else "the run has no workload"
+    return "" if system.profile().clients else f"{system.profile().name} has no clients ([clients] in a system file)"
 
 
 def usual_kinds(system: System, has_spares: bool = False) -> list[str]:

@@ -15,7 +15,9 @@ Anything else has an unknown outcome, because a misread answer would accuse the 
 
 from __future__ import annotations
 
+import contextlib
 import json
+import math
 import re
 from collections.abc import Collection
 
@@ -23,7 +25,14 @@ import msgspec
 
 from onethrone.harness.systems.toml_system.clients_on_host import QUOTED_MAX, READ_ALL_MAX
 from onethrone.harness.workloads.connections import ClientSession, describe_error
-from onethrone.harness.workloads.interface import ClientError, ClientNotStarted, Connect, OperationFailed, SocketLike
+from onethrone.harness.workloads.interface import (
+    BurstLimits,
+    ClientError,
+    ClientNotStarted,
+    Connect,
+    OperationFailed,
+    SocketLike,
+)
 
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _WORD = re.compile(r"""[^\s,;"'\[\]]+""")
@@ -35,6 +44,11 @@ _RESPONSE_BYTES_MAX = 6 * READ_ALL_MAX
 """JSON may need six bytes to escape one."""
 _TRANSIT_S = 0.5
 """Seconds that the host has to report that a driver is still starting."""
+_TIMED_OPENS = 8
+"""Number of sessions after which we know how long a driver takes to start."""
+_BURST_START_S = 2.0
+"""A host has as many drivers for bursts as start in this many seconds.  That bounds their memory, too."""
+_COMMAND_BURSTS = BurstLimits(sessions=24, rate_per_s=20.0)
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -46,34 +60,60 @@ class Response(msgspec.Struct, frozen=True):
     error: str = ""
     """Why there is no answer."""
     starting: bool = False
+    start_s: float = 0.0
+    """The shortest time that a driver has taken to start; 0 if none was timed."""
 
 
 class CommandClients:
-    """Implements `Clients`.  With `driver`, the file has a `command` that answers requests line by line."""
+    """Implements `Clients` and `CostlyClients`.  With `driver`, a `command` answers requests line by line."""
 
     def __init__(self, port: int, not_written: Collection[int] = (), *, driver: bool = False) -> None:
         self._port = port
         self._not_written = not_written
         self._driver = driver
         self._warnings: set[str] = set()
+        self._starts_s: list[float] = []
 
-    def connect(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
+    def connect(
+        self, connect: Connect, deadline_s: float, *, burst: bool = False
+    ) -> DriverRegisters | CommandRegisters:
         if not self._driver:
             return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
         session = DriverRegisters(connect(self._port), deadline_s)
         try:
-            session.open()
+            start_s = session.open(burst=burst, start_s=self._known_start_s())
         except (ClientError, TimeoutError):
             session.close()
             raise
+        if start_s:
+            self._starts_s = sorted([*self._starts_s, start_s])[:_TIMED_OPENS]
         return session
+
+    def connect_reserved(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
+        return self.connect(connect, deadline_s, burst=True)
+
+    def burst_limits(self) -> BurstLimits:
+        if not self._starts_s:
+            return _COMMAND_BURSTS
+        return BurstLimits(sessions=min(BurstLimits().sessions, math.ceil(_BURST_START_S / self._starts_s[0])))
+
+    def reserve(self, connect: Connect, sessions: int) -> None:
+        if self._starts_s:
+            with contextlib.closing(DriverRegisters(connect(self._port), _TRANSIT_S)) as session:
+                session.reserve(min(sessions, self.burst_limits().sessions), self._known_start_s())
+
+    def _known_start_s(self) -> float:
+        """We remember it for the hosts, which forget it when their server restarts."""
+        return self._starts_s[0] if len(self._starts_s) == _TIMED_OPENS else 0.0
 
 
 class _HostSession(ClientSession):
-    def _exchange(self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0) -> Response:
+    def _exchange(
+        self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0, **fields: float
+    ) -> Response:
         """Raises `OperationFailed` or `OutcomeUnknown`."""
         self._check_usable()
-        request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s}).encode()
+        request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s, **fields}).encode()
         try:
             line = self._exchange_line(request, within_s + transit_s, _RESPONSE_BYTES_MAX)
             return msgspec.convert(json.loads(line), Response)
@@ -84,13 +124,17 @@ class _HostSession(ClientSession):
 class DriverRegisters(_HostSession):
     """Implements `ListClient` with a long-lived process."""
 
-    def open(self) -> None:
-        """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
-        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S)
+    def open(self, *, burst: bool, start_s: float) -> float:
+        """Wait for a driver, and return `Response.start_s`.  Raises `ClientError` or TimeoutError."""
+        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, start_s=start_s)
         if response.error:
             raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:
             raise TimeoutError("the client is still starting")
+        return response.start_s
+
+    def reserve(self, drivers: int, start_s: float) -> None:
+        self._exchange("reserve", drivers, self._deadline_s, burst=True, start_s=start_s)
 
     def write(self, value: int) -> None:
         self._call("write", value, self._deadline_s)

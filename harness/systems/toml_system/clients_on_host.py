@@ -6,19 +6,21 @@ The model.  `commands_on_host` starts this program beside the server, but as a h
 pauses the server must not pause its clients.  Each connection to our port is a session.  Its requests either run one
 command each, or go to a *driver*, the long-lived process that `[clients] command` starts.  They are JSON lines:
 
-    {"do": "open", "within_s": 2}                  {"code": 0, "stdout": "", "stderr": ""}
+    {"do": "open", "within_s": 2}                  {"code": 0, "start_s": 0.02}
     {"do": "write", "value": 7, "within_s": 2}     {"code": 0, "stdout": "ok", "stderr": ""}
     {"do": "read", "value": 7, "within_s": 2}      {"error": "no answer in time"}
 
 The rules:
 
 1.  A driver counts as started once it has answered `read 0`.  Nobody writes that value.  One driver is kept in reserve,
-    so that a session seldom waits for a start, and an operation never does.
+    so that a session seldom waits for a start.  But a server without a quorum answers no read.  So once the controller
+    knows that drivers are quick, it sends their `start_s`, and a driver counts as started after that time.
 2.  A driver has one session at a time.  It gets another request only if it answered the last one in time, with `ok` or
     `fail`, and has printed nothing since.  Otherwise it is killed: a late answer must not pass for the next one.
 3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes.  It is never part of an answer.
 4.  This program kills its clients and exits when its stdin is closed, as happens however its parent ends.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
+6.  Bursts have drivers of their own, so they never delay other sessions.  `reserve` starts some ahead of time.
 """
 
 from __future__ import annotations
@@ -51,6 +53,8 @@ QUOTED_MAX = 400
 SESSIONS_MAX = 256
 START_S = 20.0
 """Maximum number of seconds from a driver's start to its first answer."""
+QUICK_S = 0.25
+"""Maximum number of seconds in which a quick driver starts."""
 EXIT_S = 5.0
 """Maximum number of seconds to wait for the exit code of a driver that has closed its stdout."""
 RESTART_PAUSE_S = 1.0
@@ -160,6 +164,10 @@ class Client:
         """The end of what it has printed there, on one line."""
         return " ".join(_text(self._stderr).split())
 
+    def stays_silent(self, for_s: float) -> bool:
+        """Whether it neither prints nor exits in this time."""
+        return not select.select([self._stdout], [], [], for_s)[0]
+
     def kill(self) -> None:
         with contextlib.suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
@@ -182,6 +190,11 @@ class DriverPool:
         self._idle: list[Client] = []
         self._changed = threading.Condition()
         self._wanted = False
+        self._started: set[Client] = set()
+        self._missing = 0
+        """Number of drivers to start although no session waits."""
+        self.known_start_s = self.timed_start_s = 0.0
+        """The shortest start, according to the controller and to our own clock; 0 if it is unknown."""
         self._failure = ""
         """Why the last start failed; empty if it did not."""
         threading.Thread(target=self._refill, daemon=True).start()
@@ -199,6 +212,12 @@ class DriverPool:
             self._changed.notify_all()
             return self._idle.pop()
 
+    def reserve(self, drivers: int) -> None:
+        """Start drivers until there are this many, with or without a session."""
+        with self._changed:
+            self._missing = drivers - len(self._started & Client.running)
+            self._changed.notify_all()
+
     def release(self, driver: Client) -> None:
         with self._changed:
             self._idle.append(driver)
@@ -208,22 +227,30 @@ class DriverPool:
         """Start one driver at a time.  After a failure, try again only when a session asks."""
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._wanted and not self._idle)
+                self._changed.wait_for(lambda: self._is_urgent() or self._missing > 0)
+                self._changed.wait_for(self._is_urgent, self.known_start_s)  # leaves the servers some CPU time
             try:
                 driver = self._start()
             except NoAnswer as error:
                 with self._changed:
-                    self._failure, self._wanted = str(error), False
+                    self._failure, self._wanted, self._missing = str(error), False, 0
                     self._changed.notify_all()
                 time.sleep(RESTART_PAUSE_S)
             else:
-                self._failure = ""
-                self.release(driver)
+                with self._changed:
+                    self._failure, self._missing = "", self._missing - 1
+                    self._started = self._started & Client.running | {driver}
+                    self.release(driver)
+
+    def _is_urgent(self) -> bool:
+        return self._wanted and not self._idle
 
     def _start(self) -> Client:
         """Raises NoAnswer."""
         driver = Client(self._commands, self._command)
         started = time.monotonic()
+        if 0 < self.known_start_s < QUICK_S and driver.stays_silent(self.known_start_s):
+            return driver
         try:
             answer = driver.ask("read 0", START_S, OUTPUT_MAX)
             if answer.split() != ["ok"] and answer.split()[:1] != ["fail"]:
@@ -237,15 +264,17 @@ class DriverPool:
                 raise
             problem = f"the client did not answer `read 0` within {START_S:g} s (does it flush its stdout?)"
             raise NoAnswer(f"{problem}: {driver.stderr}" if driver.stderr else problem) from None
+        self.timed_start_s = min(self.timed_start_s or START_S, time.monotonic() - started)
         return driver
 
 
 class Session:
-    """One connection of the controller.  `pool` is None if each request runs a command."""
+    """One connection.  `pools` has the usual one and that of bursts; none if each request runs a command."""
 
-    def __init__(self, commands: Commands, pool: DriverPool | None, connection: socket.socket) -> None:
+    def __init__(self, commands: Commands, pools: list[DriverPool], connection: socket.socket) -> None:
         self._commands = commands
-        self._pool = pool
+        self._pools = pools
+        self._pool = pools[0] if pools else None
         self._connection = connection
         self._driver: Client | None = None
 
@@ -263,8 +292,8 @@ class Session:
     def _respond(self, request: dict[str, Any]) -> Response:
         operation, within_s = request["do"], float(request["within_s"])
         try:
-            if operation == "open":
-                return self._open(within_s)
+            if operation in ("open", "reserve"):
+                return self._open(request)
             if operation not in OPERATIONS:
                 raise ValueError(operation)
             call = self._ask_driver if self._pool else self._run_command
@@ -273,13 +302,19 @@ class Session:
         except NoAnswer as error:
             return {"error": str(error)}
 
-    def _open(self, within_s: float) -> Response:
+    def _open(self, request: dict[str, Any]) -> Response:
+        if not self._pools or self._driver:
+            return {"code": 0}
+        pool = self._pool = self._pools[bool(request.get("burst"))]
+        pool.known_start_s = float(request.get("start_s", 0))
         try:
-            if self._pool and not self._driver:
-                self._driver = self._pool.take(within_s)
+            if request["do"] == "reserve":
+                pool.reserve(int(request["value"]))
+            else:
+                self._driver = pool.take(float(request["within_s"]))
         except TimeoutError:
             return {"starting": True}
-        return {"code": 0, "stdout": "", "stderr": ""}
+        return {"code": 0, "start_s": pool.timed_start_s}
 
     def _run_command(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
         command = self._commands.config["clients"][operation].replace("{value}", str(value))
@@ -317,22 +352,27 @@ def _quote(output: bytearray) -> str:
     return repr(_text(output[:QUOTED_MAX]))
 
 
-def peer_uid(connection: socket.socket) -> int | None:
-    """The user at the other end of a TCP connection within this host; None if that end is closed or not found.
+def peer_uids(connections: list[socket.socket]) -> dict[socket.socket, int]:
+    """The users at the other ends of TCP connections within this host, without ends that are closed or not found.
 
     A password would not do: any user could listen on the port while the server is down, and learn it.
     """
-    with contextlib.suppress(OSError):
-        ends = [
-            f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{port:04X}"
-            for address, port in (connection.getpeername(), connection.getsockname())
-        ]
-        for _ in range(3):  # the kernel may skip a line while other sockets come and go
-            with open("/proc/net/tcp", encoding="ascii") as table:
-                for fields in map(str.split, table):
-                    if fields[1:3] == ends and fields[9] != "0":  # a closed socket has no inode, and may show uid 0
-                        return int(fields[7])
-    return None
+    by_ends, uids = {}, {}
+    for connection in connections:
+        with contextlib.suppress(OSError):
+            ends = tuple(
+                f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{port:04X}"
+                for address, port in (connection.getpeername(), connection.getsockname())
+            )
+            by_ends[ends] = connection
+    for _ in range(3):  # the kernel may skip a line while other sockets come and go
+        with contextlib.suppress(OSError), open("/proc/net/tcp", encoding="ascii") as table:
+            for fields in map(str.split, table):
+                if tuple(fields[1:3]) in by_ends and fields[9] != "0":  # a closed one has no inode, and may show uid 0
+                    uids[by_ends.pop(tuple(fields[1:3]))] = int(fields[7])
+                if not by_ends:
+                    return uids
+    return uids
 
 
 def bind(address: str, port: int) -> socket.socket:
@@ -347,18 +387,21 @@ def bind(address: str, port: int) -> socket.socket:
 
 def listen(commands: Commands) -> None:
     config = commands.config["clients"]
-    pool = DriverPool(commands, config["command"]) if config.get("command") else None
+    pools = [DriverPool(commands, config["command"]) for _ in range(2) if config.get("command")]
     sessions: list[threading.Thread] = []
     with bind(config["address"], config["port"]) as listener:
         while True:
-            connection = listener.accept()[0]
+            connections = [listener.accept()[0]]
+            while len(connections) < SESSIONS_MAX and select.select([listener], [], [], 0)[0]:
+                connections.append(listener.accept()[0])  # `peer_uids` takes milliseconds, and a burst opens dozens
             sessions = [session for session in sessions if session.is_alive()]
-            owner = os.stat(os.path.dirname(commands.folder)).st_uid
-            if len(sessions) < SESSIONS_MAX and peer_uid(connection) in (0, owner):
-                sessions.append(threading.Thread(target=Session(commands, pool, connection).serve, daemon=True))
-                sessions[-1].start()
-            else:
-                connection.close()
+            owner, uids = os.stat(os.path.dirname(commands.folder)).st_uid, peer_uids(connections)
+            for connection in connections:
+                if len(sessions) < SESSIONS_MAX and uids.get(connection) in (0, owner):
+                    sessions.append(threading.Thread(target=Session(commands, pools, connection).serve, daemon=True))
+                    sessions[-1].start()
+                else:
+                    connection.close()
 
 
 def main(config_path: str) -> NoReturn:

@@ -43,6 +43,13 @@ def test_a_cut_of_clients_stops_the_writes_and_leaves_the_election_alone() -> No
     assert during_the_fault(simulated("cut-clients", "follower"), "create", "ok")
 
 
+def test_a_burst_writes_and_counts_as_no_fault() -> None:
+    run = simulated("load", "leader", writers=2, writes=40)
+    stop = [op for op in run.ops if op.process == "nemesis"][-1]
+    assert list(stop.value["evidence"].values()) == [{"sent": 40, "acknowledged": 40}]
+    assert (run.valid, [reason.code for reason in run.verdict.unknown]) == ("unknown", ["no-fault"])
+
+
 def test_what_has_no_model_is_refused() -> None:
     with pytest.raises(UsageError, match="f1: loss on a single port cannot be simulated"):
         simulated("loss", "leader", "deaf", port=2888, percent=50)

@@ -367,6 +367,7 @@ PARAMS: dict[str, dict[str, Any]] = {
     "host-clock": {"change": "jump", "offset_ms": -3_600_000},
     "disk-slow": {"delay_ms": 100},
     "cut-port": {"port": 2888},
+    "load": {"writers": 1},
     "cpu-throttle": {"percent": 25, "period_ms": 1000},
 }
 HARMLESS_TO_TCP = ("duplicate",)

@@ -6,9 +6,17 @@ import threading
 import time
 from collections.abc import Callable
 
+from onethrone.checker.history import Writer
 from onethrone.harness.workloads.interface import Connect, OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.operations import Record
 
 HOSTS = ("n1", "n2", "n3")
+
+
+def recording(history: Writer) -> Record:
+    return lambda process, kind, f, value, server, error, age_ns: history.append(
+        process, kind, f, value, time=time.monotonic_ns() - age_ns, server=server, error=error
+    )
 
 
 class Replicas:
@@ -25,6 +33,8 @@ class Replicas:
         """Whether a write through any server waits for as long as the leader of its time is silent."""
         self.forwarded: list[str] = []
         """The servers through which a write has waited so."""
+        self.waiting: set[tuple[str, str]] = set()
+        """The silent servers at which a call has waited, each with "read" or "write"."""
         self.listing: Callable[[str], set[int]] = lambda host: self.copies[host]
 
     def connect(self, connect: Connect, deadline_s: float) -> Session:
@@ -40,9 +50,10 @@ class Session:
     def usable(self) -> bool:
         return not self._closed.is_set()
 
-    def _await_server(self, host: str) -> None:
+    def _await_server(self, host: str, call: str = "write") -> None:
         deadline = time.monotonic() + self._deadline_s
         while host in self._replicas.silent:
+            self._replicas.waiting.add((host, call))
             if self._closed.wait(0.002) or time.monotonic() > deadline:
                 self.close()
                 raise OutcomeUnknown("no answer")
@@ -59,7 +70,7 @@ class Session:
             self._replicas.copies[host].add(value)
 
     def read(self, value: int) -> int | None:
-        self._await_server(self._host)
+        self._await_server(self._host, "read")
         return value if value in self._replicas.copies[self._host] else None
 
     def read_all(self, deadline_s: float) -> set[int]:

@@ -10,9 +10,11 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.workloads import custom
+from onethrone.harness.workloads.bursts import Burst
 from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.interface import OperationFailed
+from onethrone.harness.workloads.workers import WorkloadOptions
 from tests.support.lab_runs import until
 
 ENDPOINTS: dict[str, Any] = {"n1": "127.0.0.1:1", "n2": "127.0.0.1:2"}
@@ -25,6 +27,7 @@ class Row(NamedTuple):
     value: Any
     server: str | None
     error: str | None
+    age_ns: int
 
 
 class Puts(Client):
@@ -38,7 +41,7 @@ class Puts(Client):
 def create(client: type[Client], deadline_s: float = 60) -> tuple[CustomWorkload, list[Row]]:
     rows: list[Row] = []
     operations = CustomOperations(lambda *fields: rows.append(Row(*fields)))
-    return CustomWorkload(client, ENDPOINTS, operations, workers=1, rate_per_s=200, deadline_s=deadline_s), rows
+    return CustomWorkload(client, ENDPOINTS, operations, WorkloadOptions(1, 200, deadline_s)), rows
 
 
 def run_until(workload: CustomWorkload, condition: Callable[[], bool]) -> None:
@@ -151,8 +154,18 @@ def test_final_operations_have_to_succeed_somewhere(refusing: set[str], monkeypa
 def test_a_host_has_workers_only_while_its_server_is_a_member() -> None:
     rows, members = list[Row](), {"n1"}
     operations = CustomOperations(lambda *fields: rows.append(Row(*fields)))
-    workload = CustomWorkload(Puts, ENDPOINTS, operations, rate_per_s=200, is_member=members.__contains__)
+    workload = CustomWorkload(
+        Puts, ENDPOINTS, operations, WorkloadOptions(rate_per_s=200, is_member=members.__contains__)
+    )
     run_until(workload, lambda: len(rows) > 20)
     assert {row.server for row in rows} == {"n1"}
     members.add("n2")
     run_until(workload, lambda: any(row.server == "n2" for row in rows))
+
+
+def test_a_burst_performs_the_clients_own_operations() -> None:
+    workload, rows = create(Puts)
+    burst = Burst(workload, "n2", sessions=3, writes=10)
+    until(lambda: burst.acknowledged >= 10, 120, "the burst ends", 0.01)
+    assert workload.stop()
+    assert sorted(row.value for row in rows if row.type == "ok") == [[value, "n2"] for value in range(1, 11)]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,8 +11,8 @@ from onethrone.checker.history import Writer, read
 from onethrone.harness.workloads import final_reads
 from onethrone.harness.workloads.final_reads import FinalReads
 from onethrone.harness.workloads.interface import OperationFailed
-from onethrone.harness.workloads.operations import Caller, Operations
-from tests.harness.workloads.replicas import HOSTS, Replicas, Session
+from onethrone.harness.workloads.operations import Caller, RegisterOperations
+from tests.harness.workloads.replicas import HOSTS, Replicas, Session, recording
 
 
 class Clock:
@@ -35,9 +34,9 @@ class Run:
     def __init__(self, path: Path, history: Writer) -> None:
         self.path = path
         self.replicas = Replicas()
-        self.operations = Operations(history, time.monotonic_ns, lambda _: None)
+        self.operations = RegisterOperations(recording(history), lambda _: None)
         for _ in range(3):
-            self.operations.write(Caller(self.operations.new_process(), "n1", self.session("n1")))
+            self.operations.write(Caller("n1", self.session("n1")))
 
     def session(self, host: str) -> Session:
         return Session(self.replicas, host, 60)

@@ -13,9 +13,11 @@ import pytest
 from onethrone.checker.history import Op, Writer, read
 from onethrone.harness import ConnectionLost, ConnectionRefused, UsageError
 from onethrone.harness.workloads import registers
+from onethrone.harness.workloads.bursts import Burst
 from onethrone.harness.workloads.interface import ClientNotStarted, Connect
-from onethrone.harness.workloads.registers import UnusableClients, Workload
-from tests.harness.workloads.replicas import HOSTS, Replicas
+from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
+from onethrone.harness.workloads.workers import RECONNECT_PAUSE_S, UnusableClients, WorkloadOptions
+from tests.harness.workloads.replicas import HOSTS, Replicas, recording
 
 
 class Kept:
@@ -47,8 +49,10 @@ class Kept:
     abort = close
 
 
-def workload(clients: Kept, history: Writer, rate_per_s: float | None = 500) -> Workload:
-    return Workload(["n1", "n2"], clients, lambda *_: None, history, time.monotonic_ns, rate_per_s=rate_per_s)  # type: ignore[arg-type]
+def workload(clients: Kept, history: Writer, rate_per_s: float | None = 500, **options: Any) -> RegisterWorkload:
+    connect: Any = None
+    settings = WorkloadOptions(rate_per_s=rate_per_s, **options)
+    return RegisterWorkload(["n1", "n2"], clients, connect, recording(history), settings, ClusterNews())
 
 
 def until(what: Callable[[], object]) -> None:
@@ -68,7 +72,7 @@ def test_a_client_that_crashes_is_reported(error: Exception, tmp_path: Path) -> 
     with Writer(tmp_path / "history.jsonl") as history:
         work = workload(Kept(writing=writing), history)
         work.start()
-        until(lambda: len(work.errors) == 3)
+        until(lambda: work.errors and work.operations.last_value == 3)
         assert work.stop()
     assert all(type(error).__name__ in said for said in work.errors)
     ops = list(read(tmp_path / "history.jsonl"))
@@ -89,7 +93,7 @@ def test_clients_that_find_no_session_since_the_config_is_gone_go_on_when_it_is_
         work = workload(clients, history)
         work.start()
         until(lambda: len(tried) > 6)
-        assert list(work.read_all(0.1)) == ["n1", "n2"]
+        assert list(work.final(0.1)) == ["n1", "n2"]
         gone[0] = False
         until(lambda: clients.written)
         assert work.stop()
@@ -126,13 +130,16 @@ class HostName(str):
 
 
 @contextlib.contextmanager
-def working(replicas: Replicas, folder: Path, **options: Any) -> Iterator[Workload]:
+def working(replicas: Replicas, folder: Path, **options: Any) -> Iterator[RegisterWorkload]:
     with Writer(folder / "history.jsonl") as history:
         connect: Any = lambda host, _: HostName(host)  # noqa: E731
-        work = Workload(HOSTS, replicas, connect, history, time.monotonic_ns, rate_per_s=400, **options)
+        news = ClusterNews(**{name: options.pop(name) for name in ClusterNews._fields if name in options})
+        work = RegisterWorkload(
+            HOSTS, replicas, connect, recording(history), WorkloadOptions(rate_per_s=400, **options), news
+        )
         work.start()
         try:
-            until(lambda: work.counts["create"]["ok"] > 10)
+            until(lambda: work.operations.counts["create"]["ok"] > 10)
             yield work
         finally:
             assert work.stop(60)
@@ -152,7 +159,7 @@ def test_writers_back_off_from_servers_that_refuse_while_another_acknowledges(tm
     with working(Replicas(), tmp_path):
         until(lambda: len(ops_of(tmp_path, "create", "fail", "n2")) >= 4)
     tries = ops_of(tmp_path, "create", "invoke", "n2")
-    assert tries[3].time - tries[2].time > 2 * registers.RECONNECT_PAUSE_S * 1e9
+    assert tries[3].time - tries[2].time > 2 * RECONNECT_PAUSE_S * 1e9
 
 
 def test_writers_keep_trying_every_server_during_an_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -186,8 +193,8 @@ def test_a_read_of_the_new_leaders_first_value_waits_at_the_paused_leader(tmp_pa
         replicas, tmp_path, deadline_s=60, leader=lambda: replicas.leader, is_paused=paused.__contains__
     ) as work:
         paused.add("n1")
-        written = work.counts["create"]["ok"]
-        until(lambda: work.counts["create"]["ok"] > written + 20 and not unanswered(tmp_path, "read", "n1"))
+        written = work.operations.counts["create"]["ok"]
+        until(lambda: work.operations.counts["create"]["ok"] > written + 20 and not unanswered(tmp_path, "read", "n1"))
         replicas.forwarding, replicas.silent, replicas.behind = True, {"n1"}, {"n1"}
         until(lambda: len(replicas.forwarded) == 3)
         replicas.leader = "n2"
@@ -211,7 +218,7 @@ def test_the_default_pace_falls_in_a_long_run_but_a_given_rate_stays(
         assert work._take_turn() == 0
         assert work._take_turn() <= 0.05
         work.start()
-        until(lambda: work.counts["create"]["ok"] >= 2)
+        until(lambda: work.operations.counts["create"]["ok"] >= 2)
         assert work.stop()
         assert work._take_turn() + work._take_turn() > 1000
 
@@ -241,12 +248,13 @@ def test_a_connection_that_fails_is_recorded_unless_we_are_to_blame(
 
     def connecting() -> None:
         attempts.append(error)
-        raise error
+        if len(attempts) > 1:  # or the run would not begin
+            raise error
 
     with Writer(tmp_path / "history.jsonl") as history:
         work = workload(Kept(connecting=connecting), history)
         work.start()
-        until(lambda: len(attempts) > 6)
+        until(lambda: len(attempts) > 12)
         assert work.stop()
     ops = {(op.f, op.type, bool(op.error)) for op in read(tmp_path / "history.jsonl")}
     assert ops == ({("connect", "invoke", False), ("connect", "fail", True)} if is_a_try else set())
@@ -260,10 +268,7 @@ def test_clients_and_final_reads_follow_the_members(tmp_path: Path) -> None:
 
     with Writer(path) as history:
         clients = Kept()
-        connect: Any = None
-        work = Workload(
-            ["n1", "n2"], clients, connect, history, time.monotonic_ns, rate_per_s=500, is_member=members.__contains__
-        )
+        work = workload(clients, history, is_member=members.__contains__)
         work.start()
         until(lambda: len(clients.written) > 20)
         assert work.stop()
@@ -275,5 +280,36 @@ def test_clients_and_final_reads_follow_the_members(tmp_path: Path) -> None:
         until(lambda: len(clients.written) > written + 20)
         assert work.stop()
         count = len(list(read(path)))
-        assert work.read_all(30) == {}
+        assert work.final(30) == {}
     assert servers(count) == {"n2"}
+
+
+@pytest.mark.parametrize("event", ["elected", "restarted", "deposed"])
+def test_a_server_that_may_be_behind_is_asked_although_its_reader_hangs(event: str, tmp_path: Path) -> None:
+    replicas, restarts = Replicas(), dict.fromkeys(HOSTS, 0)
+    host = "n1" if event == "deposed" else "n2"
+    with working(replicas, tmp_path, deadline_s=60, leader=lambda: replicas.leader, restarts=restarts.get):
+        replicas.silent = {host}
+        until(lambda: (host, "read") in replicas.waiting)
+        known = ops_of(tmp_path, "create", "ok", "n1")[-2].value
+        if event == "restarted":
+            restarts[host] += 1
+        else:
+            replicas.leader = "n2"
+        until(lambda: unanswered(tmp_path, "read", host) == 2)
+    value = ops_of(tmp_path, "read", "invoke", host)[-1].value[0]
+    assert value >= known
+    assert value in [op.value for op in ops_of(tmp_path, "create", "ok", "n2" if event == "deposed" else "n1")]
+
+
+def test_a_burst_writes_once_per_session_at_a_silent_server_and_goes_on_when_it_serves(tmp_path: Path) -> None:
+    replicas = Replicas()
+    with working(replicas, tmp_path, deadline_s=0.02) as work:
+        replicas.silent = {"n1"}
+        until(lambda: ("n1", "write") in replicas.waiting)
+        burst = Burst(work, "n1", sessions=30, writes=100)
+        until(lambda: burst.sent >= 30 and work.operations.counts["create"]["info"] >= 34)
+        assert (burst.sent, burst.acknowledged) == (30, 0)
+        replicas.silent = set()
+        until(lambda: burst.acknowledged >= 70)
+    assert burst.sent == 100

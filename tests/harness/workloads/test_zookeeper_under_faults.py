@@ -12,24 +12,23 @@ import pytest
 
 from onethrone.checker.history import Op, Writer, read
 from onethrone.harness.workloads.operations import ranges
-from onethrone.harness.workloads.registers import Workload
+from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
+from onethrone.harness.workloads.workers import Workload, WorkloadOptions
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
+from tests.harness.workloads.replicas import recording
 from tests.support.ensembles import SETTINGS, Servers
 
 pytestmark = pytest.mark.system
 
 
 def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
-    began = time.monotonic_ns()
-    return Workload(
+    return RegisterWorkload(
         servers.hosts,
         ZooKeeperClients(SETTINGS.client_port, sync=True),
         servers.connect_to,
-        history,
-        lambda: time.monotonic_ns() - began,
-        workers=3,
-        rate_per_s=60,
-        deadline_s=deadline_s,
+        recording(history),
+        WorkloadOptions(rate_per_s=60, deadline_s=deadline_s),
+        ClusterNews(),
     )
 
 
@@ -47,8 +46,8 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
         workload = started(zookeeper, history, deadline_s=1.0)
 
         def wait_for_more(what: str, count: int) -> None:
-            goal = workload.counts["create"]["ok"] + count
-            zookeeper.wait_for(what, lambda: workload.counts["create"]["ok"] >= goal)
+            goal = workload.operations.counts["create"]["ok"] + count
+            zookeeper.wait_for(what, lambda: workload.operations.counts["create"]["ok"] >= goal)
 
         workload.start()
         wait_for_more("writes in calm", 10)
@@ -57,21 +56,23 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
         wait_for_more("writes under the next leader", 10)
         zookeeper.start(leader)
         next_leader = zookeeper.wait_until_all_serve()
-        unknown = workload.counts["create"]["info"] + workload.counts["read"]["info"]
+        unknown = workload.operations.counts["create"]["info"] + workload.operations.counts["read"]["info"]
         used = zookeeper.wait_for("a worker to have a session", lambda: servers_in_use(path))
         stopped = next((host for host in used if host != next_leader), next_leader)
         zookeeper.kill(stopped, signal.SIGSTOP)
         try:
             zookeeper.wait_for(
                 "an operation that the stopped server leaves unknown",
-                lambda: workload.counts["create"]["info"] + workload.counts["read"]["info"] > unknown,
+                lambda: (
+                    workload.operations.counts["create"]["info"] + workload.operations.counts["read"]["info"] > unknown
+                ),
             )
         finally:
             zookeeper.kill(stopped, signal.SIGCONT)
         zookeeper.wait_until_all_serve()
         assert workload.stop(20)
         assert workload.errors == []
-        assert workload.read_all(40) == {}
+        assert workload.final(40) == {}
 
     ops = list(read(path))
     clients = [op for op in ops if isinstance(op.process, int)]

@@ -58,7 +58,7 @@ RUNS = {"others": [kind for kind in REACHED if all(kind not in kinds for kinds i
 """Some kinds cannot be in one run."""
 REFUSED = ("host-clock",)
 """A lab has no means for these, with or without containers."""
-OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store")
+OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store", "load")
 
 
 def evidence(run: Path, kind: str) -> Evidence:

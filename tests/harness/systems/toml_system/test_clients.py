@@ -45,8 +45,10 @@ done
 
 
 @contextlib.contextmanager
-def sessions(python: str = sys.executable, **table: str) -> Iterator[tuple[Server, Callable[[], ListClient]]]:
-    address = f"{network()}.1"
+def sessions(
+    python: str = sys.executable, address: str = "", **table: str
+) -> Iterator[tuple[Server, Callable[[], ListClient]]]:
+    address = address or f"{network()}.1"
     clients = CommandClients(PORT, [3], driver="command" in table)
 
     def listens() -> bool:
@@ -90,6 +92,24 @@ def test_a_driver_writes_reads_and_refuses(python: str) -> None:
         assert (client.append(3, 7), client.append(4, 0)) == ([9, 7], [])
         server.wait(lambda: "RFC 8996" in (server.folder / "clients.log").read_text())
         assert "RFC 8996" not in server.log
+
+
+def test_a_burst_gets_its_own_drivers_early_although_the_server_answers_no_read() -> None:
+    driver = "echo $$ >> pids; while read -r verb _; do test $verb = write && echo ok; done"
+    address = f"{network()}.1"
+    with sessions(command=driver, address=address) as (server, _):
+
+        def connect(port: int) -> socket.socket:
+            return socket.create_connection((address, port), 60)
+
+        clients = CommandClients(PORT, driver=True)
+        clients._starts_s = [0.01] * 8
+        clients.reserve(connect, 5)
+        server.wait(lambda: (server.folder / "data/pids").exists() and len(drivers(server)) == 5)
+        for open_session, takes_reserved in ((clients.connect_reserved, True), (clients.connect, False)):
+            with contextlib.closing(open_session(connect, 60)) as client:
+                client.write(1)
+            assert (len(drivers(server)) == 5) is takes_reserved
 
 
 def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:

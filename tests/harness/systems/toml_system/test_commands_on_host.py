@@ -199,6 +199,6 @@ def test_a_client_that_has_hung_up_is_nobody() -> None:
         socket.create_connection(listener.getsockname()) as client,
         listener.accept()[0] as connection,
     ):
-        assert clients_on_host.peer_uid(connection) == os.geteuid()
+        assert clients_on_host.peer_uids([connection]) == {connection: os.geteuid()}
         client.close()
-        assert clients_on_host.peer_uid(connection) is None
+        assert clients_on_host.peer_uids([connection]) == {}
