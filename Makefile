@@ -91,9 +91,13 @@ loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an ho
 
 # Set here, so that only the command line counts: some systems have NAME in the environment.
 NAME :=
+BUG :=
 
 suite: $(if $(NAME),$(TOOLS) host-packages test-packages) ## A long suite: make suite NAME=vms [ARGS=...]; without NAME, list them
 	@PYTHON=$(PYTHON) tools/suite $(NAME) $(ARGS)
+
+recall: $(TOOLS) host-packages test-packages ## Which known bugs default campaigns find: make recall [BUG=name] [ARGS=...] (hours, resumable)
+	$(BIN)/python -m tests.recall $(BUG) $(ARGS)
 
 ##@ Regenerate files
 

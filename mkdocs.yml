@@ -75,4 +75,4 @@ nav:
       - node/protocol.md
       - node/states.md
       - node/deviations.md
-  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, testing-the-checkers.md]
+  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md, testing-the-checkers.md, recall.md]

@@ -1,0 +1,1 @@
+"""How many known bugs does Onethrone find unaided?  docs/recall.md explains the measure."""

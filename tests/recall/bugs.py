@@ -1,0 +1,92 @@
+"""The known bugs: those that are planted in the libraries, and the server bugs of docs/findings.md."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from onethrone.checker import history
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.systems import findings
+from tests.findings import rows
+from tests.findings.rows import Run
+from tests.recall import libraries
+
+REAL = "real"
+"""Stands for the library of a bug that nobody planted."""
+
+Symptom = Callable[[Run], bool]
+
+
+@dataclass(frozen=True)
+class Bug:
+    name: str
+    library: str
+    seed: int
+    """Fixed before any measurement.  Never change one to get a find."""
+    system: str
+    setting: str = ""
+    """What `--set` needs for the system to have the bug."""
+    cure: str = ""
+    """What `--set` needs for the control; empty if we cannot run one."""
+    symptom: Symptom | None = None
+    """Tells this bug from others in a real release.  For a mutant, any violation will do."""
+    hosts: str = "lab:3"
+    """Of a default run.  A campaign chooses its own."""
+
+    @property
+    def options(self) -> list[str]:
+        return ["--system", self.system, *(["--set", self.setting] if self.setting else [])]
+
+    def shows_in(self, run: Run) -> bool:
+        return run.verdict.valid is False and (self.symptom is None or self.symptom(run))
+
+
+def resembles(title: str) -> Symptom:
+    """The rule by which reports recognize a finding.  Unlike that of its row, it does not assume the row's schedule."""
+    (finding,) = (finding for finding in findings.FINDINGS if title in finding.title)
+    return lambda run: finding.shows(run.verdict, Timeline.of(history.read(run.folder)))
+
+
+def breaks(row: str, *promises: str) -> Symptom:
+    """The symptom of a row whose own runs may be valid, and a violation that the bug can cause."""
+    return lambda run: not set(promises).isdisjoint(run.verdict.broken) and rows.FINDINGS[row].shows(run)
+
+
+REAL_BUGS = (
+    Bug("p4394", REAL, 5100, "zookeeper", symptom=breaks("p4394", "durability", "linearizable")),
+    Bug("backoff", REAL, 5200, "zookeeper", symptom=resembles("stalls after a long partition")),
+    Bug("stale-zxid", REAL, 5300, "zookeeper", symptom=resembles("stale zxid")),
+    Bug("nats-votes", REAL, 5400, "nats", "version=2.12.3", "version=2.12.4", resembles("forgets votes")),
+    Bug("nats-two-leaders", REAL, 5500, "nats", "version=2.9.10", "version=2.10.12", resembles("two leaders")),
+    Bug("forgets-term", REAL, 5600, "pysyncobj", "version=0.3.14", "version=0.3.16", resembles("forgets its term")),
+    Bug("counts-itself", REAL, 5700, "pysyncobj", "version=0.3.7", "version=0.3.8", resembles("counts itself")),
+    Bug(
+        "zookeeper-own-name",
+        REAL,
+        5800,
+        "zookeeper",
+        "flags=-Dzookeeper.electionPortBindRetry=0",
+        "config=quorumListenOnAllIPs=true",
+        rows.cannot_bind,
+    ),
+    Bug(
+        "etcd-hung-sync",
+        REAL,
+        5900,
+        str(rows.HERE / "candidates" / "etcd_lease.toml"),
+        symptom=breaks("etcd-hung-sync", "mutual-exclusion", "lease-expiry"),
+        hosts="lab:6",
+    ),
+)
+"""By the names of their rows.  They get none of the timeouts or the load of the rows' plans."""
+
+
+def known_bugs() -> list[Bug]:
+    """Raises UsageError."""
+    planted = []
+    for folder in libraries.folders():
+        system = str(libraries.BUILDS / folder.name / f"{folder.name}.toml")
+        for name, mutant in libraries.recipe_of(folder).bugs.items():
+            planted.append(Bug(name, folder.name, mutant.seed, system, f"mutant={name}", "mutant=none"))
+    return [*planted, *REAL_BUGS]

@@ -1,0 +1,103 @@
+"""Builds a library with its planted bugs.  docs/recall.md describes a library's folder.
+
+We keep none of a library's source.  An edit names a few words of it, and what to put there.  All edits go into one
+build, and the setting `mutant` switches one bug on.  So the control is the same program as its mutants.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import msgspec
+
+from onethrone.harness import UsageError
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[1]
+BUILDS = ROOT / "build" / "recall" / "libraries"
+RECIPE = "bugs.toml"
+STEP_S = 900
+"""Maximum number of seconds for one step of a build."""
+
+
+class Edit(msgspec.Struct, forbid_unknown_fields=True):
+    """Replaces `find` with `put`, in which `@@` stands for `find`."""
+
+    file: str
+    find: str
+    put: str
+    after: str = ""
+    """A unique text.  If it is given, the first `find` after it counts; otherwise `find` must be unique."""
+
+    def applied_to(self, source: str) -> str:
+        """Raises UsageError."""
+        anchor = self.after or self.find
+        remedy = f"Install the release that {RECIPE} names, or correct the edit there."
+        if (count := source.count(anchor)) != 1:
+            raise UsageError(f"{anchor!r} occurs {count} times, and not once", where=self.file, remedy=remedy)
+        start = source.index(anchor) + len(self.after)
+        if self.find not in source[start:]:
+            raise UsageError(f"no {self.find!r} follows {anchor!r}", where=self.file, remedy=remedy)
+        return source[:start] + source[start:].replace(self.find, self.put.replace("@@", self.find), 1)
+
+
+class Mutant(msgspec.Struct, forbid_unknown_fields=True):
+    title: str
+    seed: int
+    edits: list[Edit] = []
+
+
+class Recipe(msgspec.Struct, forbid_unknown_fields=True):
+    fetch: str
+    bugs: dict[str, Mutant]
+    requires: list[str] = []
+    edits: list[Edit] = []
+    build: str = ""
+
+
+def folders() -> list[Path]:
+    return sorted(path.parent for path in HERE.glob(f"*/{RECIPE}"))
+
+
+def recipe_of(folder: Path) -> Recipe:
+    """Raises UsageError."""
+    try:
+        return msgspec.toml.decode((folder / RECIPE).read_bytes(), type=Recipe)
+    except msgspec.DecodeError as error:
+        raise UsageError(str(error), where=str(folder / RECIPE)) from None
+
+
+def build(folder: Path, target: Path) -> None:
+    """Builds a copy of the folder in `target`, unless that is up to date.  Raises UsageError."""
+    recipe, stamp, digest = recipe_of(folder), target / ".built", _digest(folder)
+    if stamp.exists() and stamp.read_text() == digest:
+        return
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(folder, target)
+    _run("requires", [str(ROOT / "tools" / "require"), *recipe.requires], target)
+    _run("fetch", ["sh", "-ec", recipe.fetch], target)
+    for edit in recipe.edits + [edit for mutant in recipe.bugs.values() for edit in mutant.edits]:
+        file = target / edit.file
+        if not file.is_file():
+            raise UsageError(f"an edit names {edit.file}, which `fetch` did not create", where=str(folder / RECIPE))
+        file.write_text(edit.applied_to(file.read_text(encoding="utf-8")), encoding="utf-8")
+    _run("build", ["sh", "-ec", recipe.build], target)
+    stamp.write_text(digest)
+
+
+def _digest(folder: Path) -> str:
+    files = sorted(path for path in folder.rglob("*") if path.is_file())
+    return hashlib.sha256(b"".join(path.name.encode() + path.read_bytes() for path in files)).hexdigest()
+
+
+def _run(step: str, command: list[str], folder: Path) -> None:
+    environment = os.environ | {"GOPROXY": "off", "GO111MODULE": "off", "PYTHON": sys.executable}
+    try:
+        subprocess.run(command, cwd=folder, env=environment, timeout=STEP_S, check=True)
+    except subprocess.SubprocessError:
+        raise UsageError(f"the step `{step}` failed or hung; its output is above", where=str(folder / RECIPE)) from None

@@ -1,0 +1,152 @@
+"""Searches for one bug with the commands that a user would type.
+
+The rules:
+
+1.  A *find* is an invalid run with the bug's symptom.  An unknown run is none.  Neither is a fast run whose violation
+    is unconfirmed: the campaign repeats that one at the user's settings, and the repeat may be a find.
+2.  A campaign is interrupted at its first find, or when the budget is spent, counted from the start of its journal.
+    It then judges the runs that it had to stop, and those may be finds too.
+3.  The control repeats the find's plan and schedule without the bug.  It passes if it is no find, and not unknown.
+    Only an unknown control gets another try.
+
+Example: the third run of a campaign loses a write.  So does the control, and the find is not counted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.common import exit_codes
+from onethrone.harness.results import verdict_file
+from tests.findings.rows import Run
+from tests.recall.attempts import CAMPAIGN, FAILED, PASSED, UNKNOWN, Attempt
+from tests.recall.bugs import Bug
+
+DEFAULT_RUNS = CONTROL_TRIES = 2
+POLL_S = 0.5
+RUN_S, STOP_S = 1200, 180
+"""Maximum number of seconds for a run or the start of a campaign, and for a command to end after SIGINT."""
+
+
+class SearchError(Exception):
+    """The attempt says nothing about the bug."""
+
+
+def control_result(bug: Bug, control: Run) -> str:
+    """Rule 3.  A real release may break a promise through another bug."""
+    return FAILED if bug.shows_in(control) else UNKNOWN if control.verdict.valid_among_many == "unknown" else PASSED
+
+
+class Search:
+    """Fills in an attempt, and leaves its runs and logs in `folder`."""
+
+    def __init__(self, bug: Bug, attempt: Attempt, folder: Path, interrupted: threading.Event) -> None:
+        self._bug, self._attempt, self._folder, self._interrupted = bug, attempt, folder, interrupted
+        self._started = time.monotonic()
+        self._seen: set[Path] = set()
+
+    def run(self) -> None:
+        try:
+            if self._attempt.way == CAMPAIGN:
+                self._run_campaign()
+            else:
+                self._run_defaults()
+            if self._attempt.find and self._bug.cure:
+                self._run_control()
+        except SearchError as error:
+            self._attempt.error = str(error)
+
+    def note_new_runs(self) -> None:
+        """Takes in the runs that the campaign has judged since the last call."""
+        for file in sorted(set(self._folder.glob(f"{CAMPAIGN}/*/*Z*/runs/*/{outcomes.FILE}")) - self._seen):
+            self._seen.add(file)
+            if outcome := outcomes.load(file.parent):
+                self._note(outcome.word, file.parents[2] / outcome.folder)
+
+    def _note(self, word: str, folder: Path) -> None:
+        attempt = self._attempt
+        if attempt.find:
+            return
+        attempt.runs[word] = attempt.runs.get(word, 0) + 1
+        attempt.took_s = round(time.monotonic() - self._started, 1)
+        verdict = verdict_file.read(folder / "results.json") if word == "invalid" else None
+        if verdict and self._bug.shows_in(Run(folder, verdict)):
+            attempt.find = str(folder.relative_to(self._folder))
+            attempt.violations = list(dict.fromkeys(f"{each.promise} ({each.code})" for each in verdict.violations))
+
+    def _run_campaign(self) -> None:
+        attempt = self._attempt
+        options = [*self._bug.options, "--for", f"{attempt.budget_s:g}s", "--seed", str(attempt.seed)]
+        options += ["--jobs", str(attempt.jobs)] if attempt.jobs else []
+        with self._command(CAMPAIGN, "campaign", *options) as process:
+            for _ in self._polls(process, RUN_S):
+                if any(self._folder.glob(f"{CAMPAIGN}/*/*/{journal.FILE}")):
+                    break
+            self._started = time.monotonic()
+            for _ in self._polls(process, attempt.budget_s):
+                self.note_new_runs()
+                if attempt.find:
+                    break
+        self.note_new_runs()
+        if not attempt.find and (process.returncode not in exit_codes.JUDGED or not attempt.runs):
+            raise self._failure(CAMPAIGN, process)
+
+    def _run_defaults(self) -> None:
+        for seed in range(self._attempt.seed, self._attempt.seed + DEFAULT_RUNS):
+            run = self._run_once(f"seed-{seed}", *self._bug.options, "--hosts", self._bug.hosts, "--seed", str(seed))
+            valid = run.verdict.valid
+            self._note("valid" if valid is True else "invalid" if valid is False else UNKNOWN, run.folder)
+            if self._attempt.find:
+                break
+
+    def _run_control(self) -> None:
+        options = ["--schedule", str(self._folder / self._attempt.find), "--set", self._bug.cure]
+        for number in range(1, CONTROL_TRIES + 1):
+            self._attempt.controls.append(control_result(self._bug, self._run_once(f"control-{number}", *options)))
+            if self._attempt.controls[-1] != UNKNOWN:
+                break
+
+    def _run_once(self, name: str, *options: str) -> Run:
+        with self._command(name, "run", *options) as process:
+            for _ in self._polls(process, RUN_S):
+                pass
+        folder = (self._folder / name / "latest").resolve()
+        verdict = verdict_file.read(folder / "results.json")
+        if verdict is None or process.returncode not in exit_codes.JUDGED:
+            raise self._failure(name, process)
+        return Run(folder, verdict)
+
+    @contextlib.contextmanager
+    def _command(self, name: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+        """It has a session of its own, since a second SIGINT, from the terminal, would make it kill its runs."""
+        command = [sys.executable, "-m", "onethrone", *arguments, "--results", str(self._folder / name)]
+        with (self._folder / f"{name}.log").open("wb") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+        try:
+            yield process
+        finally:
+            process.send_signal(signal.SIGINT)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(STOP_S)
+            process.kill()
+            process.wait()
+
+    def _polls(self, process: subprocess.Popen[bytes], limit_s: float) -> Iterator[None]:
+        """Yields now and then, until the process has ended or the time is up."""
+        deadline = time.monotonic() + limit_s
+        while process.poll() is None and time.monotonic() < deadline:
+            if self._interrupted.wait(POLL_S):
+                raise SearchError("interrupted")
+            yield
+
+    def _failure(self, name: str, process: subprocess.Popen[bytes]) -> SearchError:
+        return SearchError(f"no result, and exit code {process.returncode}; see {self._attempt.folder}/{name}.log")

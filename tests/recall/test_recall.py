@@ -1,0 +1,118 @@
+"""The rules of `make recall`, without a library or a lab."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.jobs import outcome
+from onethrone.harness.results import verdict_file
+from tests.findings.__main__ import PAGE
+from tests.findings.rows import FINDINGS, HERE, Run
+from tests.recall import attempts, libraries
+from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, unsettled
+from tests.recall.attempts import CAMPAIGN, FAILED, PASSED, RUNS, UNKNOWN, Attempt
+from tests.recall.bugs import REAL_BUGS, Bug, known_bugs
+from tests.recall.search import Search, control_result
+
+MUTANT = Bug("planted", "library", 1, "library.toml")
+LOSES_WRITES = replace(MUTANT, symptom=lambda run: "durability" in run.verdict.broken)
+GOOD, CUT_OFF = "good-run", "unknown-cut-off"
+TWO_LEADERS, LOST = "bad-two-leaders-in-one-epoch", "bad-acknowledged-value-lost"
+
+
+def run_of(history: str) -> Run:
+    file = HERE.parent / "histories" / f"{history}.jsonl"
+    return Run(file, check(file))
+
+
+def test_every_bug_has_its_own_name_and_seed_and_a_real_one_has_a_row() -> None:
+    bugs = known_bugs()
+    assert len({bug.name for bug in bugs}) == len({bug.seed for bug in bugs}) == len(bugs)
+    assert {bug.name for bug in bugs} & set(FINDINGS) == {bug.name for bug in REAL_BUGS}
+
+
+def test_a_build_edits_what_it_fetched_and_follows_its_recipe(tmp_path: Path) -> None:
+    folder, target = tmp_path / "library", tmp_path / "built"
+    folder.mkdir()
+    for put, program in (("!@@", "x f !x x\n"), ("y", "x f y x\n")):
+        edit = f'{{ file = "source", after = "f", find = "x", put = "{put}" }}'
+        steps = 'fetch = "echo x f x x > source"\nbuild = "cp source program"\n'
+        (folder / libraries.RECIPE).write_text(f'{steps}bugs.a = {{ title = "", seed = 1, edits = [{edit}] }}')
+        libraries.build(folder, target)
+        assert (target / "program").read_text() == program
+
+
+@pytest.mark.parametrize(("find", "after"), [("z", ""), ("x", ""), ("x", "z"), ("f", "x"), ("f", "g")])
+def test_an_edit_whose_place_is_missing_or_ambiguous_is_refused(find: str, after: str) -> None:
+    with pytest.raises(UsageError) as error:
+        libraries.Edit("source", find, "y", after).applied_to("x f x g")
+    assert error.value.where == "source"
+
+
+@pytest.mark.parametrize(("bug", "find", "invalid"), [(MUTANT, TWO_LEADERS, 1), (LOSES_WRITES, LOST, 2)])
+def test_the_find_is_the_first_invalid_run_with_the_symptom(bug: Bug, find: str, invalid: int, tmp_path: Path) -> None:
+    attempt = Attempt(bug.name, CAMPAIGN, 600)
+    search = Search(bug, attempt, tmp_path, threading.Event())
+    for history in (GOOD, CUT_OFF, TWO_LEADERS, LOST):
+        verdict, judged = run_of(history).verdict, outcome.JobOutcome(folder=f"runs/{history}")
+        judged.judged(verdict.valid)
+        folder = tmp_path / CAMPAIGN / "library" / "20261230T060000Z" / judged.folder
+        folder.mkdir(parents=True)
+        verdict_file.write(verdict, folder / "results.json")
+        outcome.save(judged, folder)
+        search.note_new_runs()
+    assert Path(attempt.find).name == find
+    assert attempt.runs == {"valid": 1, "unknown": 1, "invalid": invalid}
+
+
+def test_a_real_bug_is_not_credited_with_the_violation_of_another() -> None:
+    file = HERE / "recorded" / "backoff.jsonl.gz"
+    run = Run(file, check(file))
+    assert [bug.name for bug in REAL_BUGS if bug.shows_in(run)] == ["backoff"]
+
+
+@pytest.mark.parametrize(
+    ("bug", "history", "result"),
+    [
+        (MUTANT, GOOD, PASSED),
+        (MUTANT, CUT_OFF, UNKNOWN),
+        (MUTANT, TWO_LEADERS, FAILED),
+        (LOSES_WRITES, TWO_LEADERS, PASSED),
+        (LOSES_WRITES, LOST, FAILED),
+    ],
+)
+def test_a_find_counts_only_if_its_control_passes(bug: Bug, history: str, result: str) -> None:
+    assert control_result(bug, run_of(history)) == result
+    assert Attempt(bug.name, RUNS, 0, find="run", controls=[result]).is_found == (result == PASSED)
+
+
+def test_it_resumes_with_the_bugs_that_lack_such_a_result(tmp_path: Path) -> None:
+    made = [
+        Attempt("never-syncs", CAMPAIGN, 600),
+        Attempt("votes-twice", CAMPAIGN, 60, find="run", controls=[FAILED]),
+        Attempt("figure-8", CAMPAIGN, 600, error="interrupted"),
+        Attempt("applies-twice", CAMPAIGN, 60),
+        Attempt("backoff", RUNS, 0, find="run"),
+    ]
+    for attempt in made:
+        attempts.append(tmp_path / FILE, attempt)
+    names, results = [attempt.bug for attempt in made], ["--results", str(tmp_path)]
+    bugs = choose(names, [])
+    assert [bug.name for bug in unsettled(bugs, parse(results))] == names[2:]
+    assert unsettled(bugs, parse([*results, "--again"])) == bugs
+    assert [main([name, "--show", *results]) for name in names] == [0, 1, 2, 0, 2]
+
+
+def test_the_track_record_shows_the_recorded_attempts() -> None:
+    page = PAGE.read_text(encoding="utf-8")
+    assert attempts.with_column(page, attempts.read(RECORDED)) == page
+    made = [Attempt("backoff", CAMPAIGN, 600), Attempt("backoff", CAMPAIGN, 600, took_s=90, find="run")]
+    (row,) = set(attempts.with_column(page, made).splitlines()) - set(attempts.with_column(page, []).splitlines())
+    assert "backoff.json" in row
+    assert "| 1.5 min (1 of 2) |" in row
