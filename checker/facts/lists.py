@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,7 +23,12 @@ from onethrone.checker.history import Op
 from onethrone.checker.schema import InvalidValue
 
 NAMES: Final = ("append", "read-list")
-_VALUE: Final = tuple[int, int, list[int] | None]
+
+
+class _Value(NamedTuple):
+    key: int
+    value: int
+    seen: list[int] | None
 
 
 class Call(msgspec.Struct, eq=False, gc=False):
@@ -72,7 +77,7 @@ def by_key(ops: Iterable[Op]) -> dict[int, list[Call]]:
 
 def _parse(op: Op) -> tuple[int, int, list[int] | None]:
     try:
-        key, value, seen = msgspec.convert(op.value, _VALUE)
+        key, value, seen = msgspec.convert(op.value, _Value)
     except msgspec.ValidationError as error:
         raise InvalidValue(f"the value of {op.f!r} has to be [key, value, list or null]: {error}", op.index) from None
     if bool(value) != (op.f == "append"):
