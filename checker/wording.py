@@ -109,3 +109,7 @@ class PromiseSummary(NamedTuple):
     """The results of all promises, by name."""
     limits: Sequence[Violation]
     """The overlaps that no lease could have prevented."""
+
+    def is_broken(self, promise: str) -> bool:
+        """Whether another promise is invalid in this run."""
+        return promise in self.results and self.results[promise].status == "invalid"

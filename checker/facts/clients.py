@@ -36,6 +36,7 @@ BUILT_IN: Final[Mapping[str, OpClass]] = {
     "connect": "connect",
     "read": "read",
     "read-all": "read",
+    "repeats": "read",
     "append": "conditional",
     "read-list": "read",
 }

@@ -84,7 +84,7 @@ _SERVER_OPS: dict[str, type[msgspec.Struct]] = {
 }
 
 _SENDERS = {
-    "a client, which is a number": frozenset({"create", "read", "read-all", "append", "read-list"}),
+    "a client, which is a number": frozenset({"create", "read", "read-all", "repeats", "append", "read-list"}),
     "the controller": frozenset(_CONTROLLER_OPS),
     "a host of the run's ensemble": UNSORTED_REPORTS.union(_SERVER_OPS),
 }

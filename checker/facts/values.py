@@ -279,12 +279,12 @@ def dirty(table: Table) -> set[int]:
 
 
 def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
-    """Yields each final read that listed values more than once, with those values in order.  Raises InvalidValue."""
-    for read in (one.answer for one in final_reads(table) if one.answer.type == "ok"):
+    """Yields the `ok` of each `repeats`, with the written values that a final read listed twice.  Raises InvalidValue."""
+    for read in (op for op in clients.by_name(table).get("repeats", ()) if op.type == "ok" and op.server):
         try:
-            repeated = msgspec.convert((read.more or {}).get("repeated", []), set[int])
+            repeated = msgspec.convert(read.value, set[int])
         except msgspec.ValidationError as error:
-            raise InvalidValue(f'"repeated" has to be a list of values: {error}', read.index) from None
+            raise InvalidValue(f"the value of 'repeats' has to be a list of numbers: {error}", read.index) from None
         if written := sorted(value for value in repeated if value in of(table).tried):
             yield read, written
 

@@ -256,6 +256,6 @@ PROMISE = Promise(
         "without_write_from_s": "that time began at",
     },
     held=_held,
-    unharmed=lambda _: "No acknowledged write was lost.",
+    unharmed=lambda summary: "" if summary.is_broken("linearizable") else "No acknowledged write was lost.",
     remark=_dirty_reads,
 )

@@ -202,6 +202,6 @@ PROMISE = Promise(
         "of_lost_values": "reads of values that were lost",
         "refused_by_cut_off_leaders": "reads that a cut-off leader did not answer",
     },
-    unharmed=lambda _: "No read was stale.",
+    unharmed=lambda summary: "" if summary.is_broken("linearizable") else "No read was stale.",
     remark=_remark,
 )

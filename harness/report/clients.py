@@ -35,6 +35,7 @@ _NAMES = {
     "read": "reads",
     "read-all": "final reads",
     "connect": "failed connections",
+    "repeats": "final reads that repeat values",
     "append": "appends",
     "read-list": "reads of lists",
 }
@@ -102,7 +103,7 @@ class ClientRequests:
         invoke = self._pending.pop(op.process, None)
         if op.error and (len(self._errors) < ERRORS_MAX or op.error in self._errors):
             self._errors[op.error] += 1
-        if op.f in ("read-all", "connect"):  # no part of the load
+        if op.f in ("read-all", "repeats", "connect"):  # no part of the load
             return
         ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f in ("read", "read-list") else WRITE_OK
         series = FAILED if op.type == "fail" else UNKNOWN if op.type == "info" else ok

@@ -13,13 +13,16 @@ The model.  `durability` takes a committed value that a final read lacks for los
 
 Where only the leader serves reads, the others refuse (`fail`).  They are not asked again after the leader's final read.
 If two servers answer, the system is not of that kind, and a refusal is an error like any other.
+
+A list that repeats values is read again, since a scan may do that by chance.  What both repeat is recorded (`repeats`).
 """
 
 from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.plural import plural
@@ -74,6 +77,8 @@ class FinalReads:
         """The values that some server has listed."""
         self._found: set[int] = set()
         """The values that a list lacked, but `read` found."""
+        self._repeated: list[int] = []
+        """The values that the last list had more than once."""
         self._marker: int | None = None
         self._patience_s = PATIENCE_S
 
@@ -108,6 +113,8 @@ class FinalReads:
         with contextlib.closing(client):
             caller = Caller(host, client)
             outcome = self._operations.read_all(caller, lambda: self._list(caller, deadline_s))
+            if outcome == "ok" and self._repeated:
+                self._operations.complete(self._operations.invoke("repeats", None, host), "ok", self._repeated)
             if outcome == "ok":
                 self._operations.read(caller, UNWRITTEN, client.read)
         (self._refusing.add if outcome == "fail" else self._refusing.discard)(host)
@@ -117,10 +124,12 @@ class FinalReads:
     def _list(self, caller: Caller, deadline_s: float) -> set[int]:
         """The server's values.  Raises `ClientError`, also if they do not count yet."""
         try:
-            values = set(caller.client.read_all(deadline_s))
+            listed = list(caller.client.read_all(deadline_s))
+            values, repeated = set(listed), _repeats(listed)
             self._listed |= values
             if missing := self._operations.committed - values:
                 self._check_gap(caller, values, missing)
+            self._repeated = sorted(repeated and repeated & _repeats(caller.client.read_all(deadline_s)))
         except ClientError as error:
             self._problems[caller.host] = str(error)
             raise
@@ -169,3 +178,10 @@ class FinalReads:
             if outcome == "ok":
                 return value
         return None
+
+
+def _repeats(values: Iterable[int]) -> set[int]:
+    """The values that occur more often than others.  A command may print each twice, as a key and as its value."""
+    counts = Counter(values)
+    usual = min(counts.values(), default=1)
+    return {value for value, count in counts.items() if count > usual}

@@ -131,7 +131,7 @@ class RegisterClient(Protocol):
             deadline_s: Maximum seconds to wait.  It replaces the session's deadline.
 
         Returns:
-            The values, in any order.
+            The values, in any order.  One that is listed twice counts as written twice.
 
         Raises:
             ClientError: There was no complete response.

@@ -5,6 +5,8 @@ The story has the two or three calls of the proof, and then the faults and the c
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.report.causes import reads, surroundings
@@ -14,6 +16,7 @@ from onethrone.harness.report.list_picture import calls_of
 
 SHOWN_MAX = 5
 """Maximum number of values of a list that a line quotes."""
+_RETRIED = "A server or a client's library retried a request, or a log was replayed"
 _OUTCOMES = {"ok": "acknowledges", "fail": "refuses", "info": "is sent", "invoke": "is sent"}
 
 
@@ -42,7 +45,15 @@ def two_orders(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
 
 def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """An append or a write that was applied twice."""
-    return _around(group, violation, proof, "A server or a client's library retried a request, or a log was replayed")
+    if violation.promise == "durability":  # the final read is long after the harm
+        write, read = sorted(proof, key=lambda op: op.f != "create")
+        answer = max(group.record.writes[write.value].values(), key=lambda op: op.time)
+        cause = _around(group, replace(violation, time=answer.time), [write, answer], _RETRIED)
+        line = StoryLine(
+            read.time, f"The final read on {read.server} lists {write.value} twice", read.index, read.server
+        )
+        return cause._replace(lines=[line, *cause.lines])
+    return _around(group, violation, proof, _RETRIED)
 
 
 def phantom(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:

@@ -10,6 +10,7 @@ import pytest
 from onethrone.checker.history import HistoryError
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.story import story_of
 from tests.checker.story import Story, cut, good
 
 
@@ -241,7 +242,10 @@ def test_a_value_that_is_listed_twice_convicts_if_its_write_may_have_been_retrie
     story.add(7, "invoke", "create", 6, at=2.1, server="n1")
     story.add(7, "ok", "create", 6, at=2.9, server="n1")
     for op in (op for op in story.ops if (op.f, op.type) == ("read-all", "ok")):
-        op.value, op.more = [[1, 6]], {"repeated": repeated}
+        op.value = [[1, 6]]
+    story.add(2, "ok", "repeats", repeated, at=8.2, server="n1")
     verdict = story.check(tmp_path)
     assert verdict.valid == valid
     assert {one.code for one in verdict.violations} <= {"duplicate-write"}
+    told = story_of(story.ops, verdict)
+    assert (told.faults if told else []) == ["f1"] * (valid is False)

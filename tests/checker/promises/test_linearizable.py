@@ -45,7 +45,9 @@ def test_it_agrees_with_an_exhaustive_search() -> None:
 )
 def test_each_anomaly_has_a_proof_a_story_and_a_picture(calls: Any, code: str, marked: Any, tmp_path: Path) -> None:
     story = with_calls(*calls)
-    (violation,) = story.check(tmp_path).violations
+    verdict = story.check(tmp_path)
+    (violation,) = verdict.violations
+    assert "lost" not in verdict.unharmed
     assert (violation.code, len(violation.ops)) == (code, 2 * len(calls))
     record = RunRecord.of(story.ops, [violation])
     assert sum(line.op in violation.ops for line in tell(record, violation).lines) == len(calls)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -58,6 +59,17 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
 def test_complete_lists_need_no_marker(run: Run) -> None:
     assert run.finish() == {}
     assert run.final_reads() == {host: [[1, 3]] for host in HOSTS}
+
+
+@pytest.mark.parametrize(
+    ("lists", "repeats"),
+    [([[1, 2, 3, 2], [1, 2, 3, 2]], [[2]]), ([[1, 2, 3, 2], [1, 1, 2, 3]], []), ([[1, 1, 2, 2, 3, 3]] * 2, [])],
+)
+def test_only_a_value_that_is_repeated_in_two_lists_is_recorded(run: Run, lists: Any, repeats: object) -> None:
+    answers = iter(lists)
+    run.replicas.listing = lambda host: next(answers) if host == "n1" else {1, 2, 3}
+    assert run.finish() == {}
+    assert [op.value for op in read(run.path) if (op.f, op.type) == ("repeats", "ok")] == repeats
 
 
 def test_a_follower_that_lags_is_asked_until_it_has_caught_up(run: Run) -> None:
