@@ -95,7 +95,7 @@ class MemberRounds:
         self.kinds = [kind for kind in MEMBER_KINDS if kind in kinds]
         self._turns = deque(rng.sample(self.kinds, len(self.kinds)))
         self._partners = [kind for kind in PARTNERS if kind in kinds]
-        self._voters, self._spares, self._removed, self._rounds = voters, changes.spares, 0, 0
+        self.voters, self._spares, self._removed, self._rounds = voters, changes.spares, 0, 0
 
     @property
     def is_possible(self) -> bool:
@@ -104,25 +104,37 @@ class MemberRounds:
 
     def next(self) -> list[Fault]:
         """The faults of the next round, timed from its beginning; none if no change is possible."""
-        if not self.is_possible:
+        if not (change := self.change(round(self._changes.settle_s + LEAD_S, 3))):
             return []
+        return [change, self._partner(change)] if self._partners else [change]
+
+    def change(self, at_s: float = 0.0) -> Fault | None:
+        """The next change, without a partner; None if none is possible."""
+        if not self.is_possible:
+            return None
         while not self._can(self._turns[0]):
             self._turns.rotate(-1)
         kind = self._turns[0]
         self._turns.rotate(-1)
         self._rounds += 1
-        own_id, at_s = f"change{self._rounds}", round(self._changes.settle_s + LEAD_S, 3)
+        own_id = f"change{self._rounds}"
         targets, params = self._add() if kind == ADD else self._remove() if kind == REMOVE else self._replace()
-        change = Fault(own_id, kind, at_s, round(max(PARTNER_LENGTHS) * self._unit_s, 3), targets, "", params)
-        return [change, self._partner(change)] if self._partners else [change]
+        return Fault(own_id, kind, at_s, round(max(PARTNER_LENGTHS) * self._unit_s, 3), targets, "", params)
+
+    def take_spares(self, count: int) -> bool:
+        """Sets spare hosts aside for a scenario's own additions.  Returns False if too few are left."""
+        if self._spares < count:
+            return False
+        self._spares -= count
+        return True
 
     def _can(self, kind: str) -> bool:
         if kind == REMOVE:
-            return self._voters > VOTERS_MIN
+            return self.voters > VOTERS_MIN
         return bool(self._spares) or (self._changes.same_host and (kind == REPLACE or bool(self._removed)))
 
     def _add(self) -> tuple[str, Params]:
-        self._voters += 1
+        self.voters += 1
         if self._removed and self._changes.same_host and (not self._spares or self._rng.random() < 0.5):
             self._removed -= 1
             return REMOVED, {}
@@ -130,7 +142,7 @@ class MemberRounds:
         return SPARE, {}
 
     def _remove(self) -> tuple[str, Params]:
-        self._voters -= 1
+        self.voters -= 1
         self._removed += 1
         return self._leaver(), {"removed": self._rng.choice(FATES), MIN_VOTERS: VOTERS_MIN}
 

@@ -31,7 +31,8 @@ from msgspec.structs import replace
 from onethrone.nemesis import templates
 from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
 from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, When, log_uniform
-from onethrone.nemesis.member_rounds import MEMBER_KINDS
+from onethrone.nemesis.kinds.members import VIA
+from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, REMOVE
 from onethrone.nemesis.name_rounds import NAME_KINDS
 from onethrone.nemesis.script import (
     CRASH,
@@ -48,7 +49,7 @@ from onethrone.nemesis.script import (
     all_but,
     several,
 )
-from onethrone.nemesis.targets import REPORTER
+from onethrone.nemesis.targets import REPORTER, SPARE
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -58,6 +59,11 @@ BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.15
 """About how long a cut takes to follow its event on a busy machine."""
+STEP_DOWN = ("step-down",)
+TURNS_MAX = 5
+"""Maximum number of handovers in a row.  Each may block writes, and all must fit into the bound."""
+CUT_S = 0.2
+"""Seconds after which a cut is in force on busy hosts."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_CUT_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
@@ -229,14 +235,21 @@ def late_votes(script: Script) -> None:
 
 @scenario(Sign.HANDOVER)
 def interrupted_handover(script: Script) -> None:
-    """A leader is asked to step down, and is cut off before its successor has taken over."""
-    lagging = script.start(CUT, "follower")
-    _write(script, "leader", 0.5)
-    old = script.start(("step-down",), "leader")
-    script.sleep(script.rng.uniform(0, 0.3))
-    script.start(CUT, old)
+    """Handovers get stuck at a follower that is cut off, their leader is deposed, and each server then leads again."""
+    turns = min(script.context.servers, TURNS_MAX)
+    lagging = script.start(("partition", *CUT), "follower")  # a refusal would end a handover at once
+    _write(script, "leader", 0.3)
+    for _ in range(turns):  # the system chooses the successor, so the lead may have to go round first
+        script.hit(STEP_DOWN, "leader", script.rng.uniform(0.4, 0.6))
+    script.hit(STEP_DOWN, "leader", script.rng.uniform(0, 0.3))
+    old = script.start(CUT, "leader")
     script.stop(lagging)
     script.converge()
+    script.stop(old)
+    for _ in range(turns):
+        request = script.start(STEP_DOWN, "leader")
+        script.converge()
+        script.stop(request)
 
 
 # ---- logs ------------------------------------------------------------------------------------------------------------
@@ -387,6 +400,33 @@ def member_change(script: Script) -> None:
         script.add(fault)
 
 
+@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+def change_at_deposed_leader(script: Script) -> None:
+    """A cut-off leader is asked to change the members, while or after the others replace it."""
+    old = _cut_off_leader(script)
+    script.sleep(script.rng.choice((0, script.rng.uniform(0, DETECTED))))
+    if not (change := script.members.change()):
+        raise Impossible(MEMBER_KINDS)
+    script.add(replace(change, params=change.params | {VIA: f"{old}.1"}))
+    _write(script, "all", 2, writers=1)
+
+
+@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+def overlapping_changes(script: Script) -> None:
+    """A cut-off leader is asked for two removals at once, which together would make its side a majority."""
+    changes, left = script.context.changes, script.members.voters - 2
+    old = _cut_off_leader(script)
+    removals = [script.start((REMOVE,), f"voter except {old}", via=f"{old}.1", min_voters=left) for _ in range(2)]
+    _write(script, "all", 3, writers=1)
+    script.stop(old)
+    for removal in removals:  # a correct system makes both changes in the end
+        script.start((ADD,), removal if changes.same_host else SPARE)
+    if not changes.removes_leader:  # either of the two may be elected
+        raise Impossible(needs="a leader that can be removed")
+    if not (changes.same_host or script.members.take_spares(2)):
+        raise Impossible(needs="two spare hosts")
+
+
 @scenario(Sign.FAULTS, introduces=tuple(name for name, kind in KINDS.items() if kind.alone))
 def damaged_data(script: Script) -> None:
     """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
@@ -411,8 +451,16 @@ def _make_leader(script: Script, server: str) -> None:
     script.converge()
 
 
-def _write(script: Script, targets: str, timeouts: float) -> None:
-    load = script.maybe(LOAD, targets, writers=WRITERS)
+def _cut_off_leader(script: Script) -> str:
+    """Cuts the leader off with the largest minority of the current voters, once the system accepts changes again."""
+    script.sleep(seconds=script.context.changes.settle_s)
+    side = script.start(("partition", *CUT), _leader_and((script.members.voters - 3) // 2, "follower"), "split")
+    script.sleep(seconds=CUT_S)
+    return side
+
+
+def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS) -> None:
+    load = script.maybe(LOAD, targets, writers=writers)
     script.sleep(timeouts)
     script.stop(load)
 

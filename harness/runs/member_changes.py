@@ -240,7 +240,7 @@ class MemberChanges:
     ) -> None:
         """`start` starts the server that joins, the first time that it is called.  Raises _Abandoned and HostError."""
         name = f"{procedure.fault}.{len(procedure.steps) + 1}"
-        step = _Step(Reconfigure(name, action, host, procedure.fault, empty=start is not None))
+        step = _Step(Reconfigure(name, action, host, procedure.fault, procedure.via, empty=start is not None))
         self._polls.on_invoke(lambda: self._monitor.note_change("invoke", step.change))
         self._monitor.log(f"{name} {host} is being {_DONE[action]}")
         outcome: Literal["ok", "fail", "info"] = "info"

@@ -6,6 +6,7 @@ from itertools import accumulate
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, PARTNERS, REMOVE, REPLACE, Changes
@@ -27,12 +28,13 @@ def changes_of(schedule: Schedule) -> list[Fault]:
 
 @pytest.mark.parametrize("servers", [3, 5])
 @pytest.mark.parametrize("changes", [Changes(), Changes(spares=0), Changes(spares=1, same_host=False)], ids=str)
-def test_drawn_changes_are_possible_and_keep_three_voters(servers: int, changes: Changes) -> None:
+def test_drawn_changes_are_possible_and_leave_three_voters(servers: int, changes: Changes) -> None:
     for schedule in (drawn(seed, servers, changes=changes) for seed in SEEDS):
         assert not list(mistakes(schedule))
         assert not impossible(schedule.faults, servers)
         assert schedule.spares <= changes.spares
-        assert min(accumulate((f.kind == ADD) - (f.kind == REMOVE) for f in changes_of(schedule))) >= 3 - servers
+        voters = accumulate(((f.kind == ADD) - (f.kind == REMOVE) for f in schedule.faults), initial=servers)
+        assert all(count >= 3 for fault, count in zip(schedule.faults, voters, strict=False) if fault.after)
         assert changes.same_host or all(f.targets != "removed" and "onto" not in f.params for f in schedule.faults)
         assert not any("join" in fault.params for fault in schedule.faults)
         assert sum(fault.for_s is None for fault in schedule.faults) == 1  # more could leave no majority of three
@@ -40,7 +42,7 @@ def test_drawn_changes_are_possible_and_keep_three_voters(servers: int, changes:
 
 def test_a_fault_strikes_at_each_change_once_the_system_accepts_changes() -> None:
     victims = set()
-    for schedule in (drawn(seed, changes=Changes(settle_s=5.0)) for seed in SEEDS):
+    for schedule in (drawn(seed, changes=Changes(settle_s=5.0), chosen=["member-change"]) for seed in range(40)):
         assert {fault.kind for fault in changes_of(schedule)} == set(MEMBER_KINDS)
         for change in changes_of(schedule):
             [partner] = [f for f in schedule.faults if f is not change and -5 < f.at_s - change.at_s <= 1.5]
@@ -50,13 +52,23 @@ def test_a_fault_strikes_at_each_change_once_the_system_accepts_changes() -> Non
     assert victims == {"leader", "follower", "@own", "@own.1", "@own.2"}
 
 
+@pytest.mark.parametrize("servers", [3, 5, 7])
+def test_only_both_overlapping_removals_give_the_cut_off_leader_a_majority(servers: int) -> None:
+    cut, first, second, *_ = drawn(1, servers, chosen=["overlapping-changes"]).faults
+    view = ClusterView(tuple(f"n{number + 1}" for number in range(servers)), leader="n2")
+    side = resolve(cut, view, 1).targets
+    assert servers - 2 < 2 * len(side) <= servers - 1
+    for removal in (resolve(fault, replace(view, aimed={cut.id: side}), 1) for fault in (first, second)):
+        assert (removal.fault.kind, removal.fault.params["via"], removal.hosts[0] in side) == (REMOVE, "n2", False)
+
+
 def test_a_leader_that_cannot_be_removed_is_not_drawn() -> None:
     assert "leader" not in {fault.targets for fault in changes_of(drawn(1, changes=Changes(removes_leader=False)))}
     assert "leader" in {fault.targets for fault in changes_of(drawn(1))}
 
 
 def test_a_drawn_removal_is_skipped_if_an_earlier_addition_has_failed() -> None:
-    removal = next(fault for fault in drawn(1).faults if fault.kind == REMOVE)
+    removal = next(fault for fault in drawn(1, chosen=["member-change"]).faults if fault.kind == REMOVE)
     three, four = (ClusterView(("n1", "n2", "n3", "n4")[:count], leader="n1") for count in (3, 4))
     assert [len(resolve(removal, view, 1).hosts) for view in (three, four)] == [0, 1]
 
