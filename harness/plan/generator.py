@@ -29,7 +29,7 @@ def context(run: Mapping[str, Any], timing: Timing, kinds: Collection[str]) -> C
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
         recovery_s=recovery_phase_s(run),
-        snapshot_writes=getattr(timing, "snapshot_writes", 0),
+        snapshot_writes=timing.snapshot_writes,
     )
 
 

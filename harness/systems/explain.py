@@ -158,6 +158,11 @@ def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> lis
     return [name for name in used if parser.names.resolve(name, host) is None]
 
 
+def unstated(system: object) -> dict[str, str]:
+    """See `TomlSystem.unstated`.  Empty for a system in Python."""
+    return system.unstated() if isinstance(system, TomlSystem) else {}
+
+
 def claim_needs(system: System) -> dict[str, str] | None:
     """Each promise that a file may claim, with what this file lacks for it or "".  None for any other system."""
     return system.claim_needs() if isinstance(system, TomlSystem) else None

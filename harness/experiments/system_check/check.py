@@ -121,6 +121,8 @@ def on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[SystemCheck
         findings += smoke_run.check_commands(ops, system)
         findings += smoke_run.check_times(ops, rounds, outcome.verdict, system.profile())
         findings += smoke_run.check_promises(ops, outcome.verdict, explain.claim_needs(system))
+        for key, loss in explain.unstated(system).items():
+            findings.append(Finding("Reach", "note", "unstated", key, f"not in the file, so {loss}"))
     result = msgspec.structs.replace(_result(log_check, findings), run=str(folder))
     judged = smoke_run.began(ops) or outcome.interrupted or outcome.repair
     return msgspec.structs.replace(result, exit_code=(judged and outcome.exit_code) or result.exit_code), outcome

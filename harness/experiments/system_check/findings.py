@@ -7,7 +7,9 @@ from typing import Literal, get_args
 
 import msgspec
 
-Topic = Literal["Start", "Candidates", "Names", "Patterns", "Events", "Clients", "Commands", "Times", "Promises"]
+Topic = Literal[
+    "Start", "Candidates", "Names", "Patterns", "Events", "Clients", "Commands", "Times", "Promises", "Reach"
+]
 Level = Literal["ok", "note", "problem"]
 """A problem would make a run fail, or its verdict false or unknown.  A note is worth reading, and fails no check."""
 

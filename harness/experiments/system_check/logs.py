@@ -341,7 +341,8 @@ class LogCheck:
             else:
                 words = _WORD.findall(" ".join(part for line in lines for part in line).lower())
                 quotes = self._near_misses(words, (), NEAR_MISSES) if self._from_file else ()
-                yield Finding("Events", "note", "event-never-seen", name, "never seen", quotes=quotes)
+                remedy = "A check writes too little for that. Try `run --low-thresholds`." if name == "snapshot" else ""
+                yield Finding("Events", "note", "event-never-seen", name, "never seen", remedy, quotes)
 
     def _near_misses(
         self, words: Sequence[str], hints: Sequence[str], count: int, *, table: str = "patterns"

@@ -170,6 +170,21 @@ class TomlSystem:
         """See `claims.needs`."""
         return claims.needs(self._file)
 
+    def unstated(self) -> dict[str, str]:
+        """The optional keys that the file lacks, each with what runs miss without it."""
+        file = self._file
+        keys: dict[str, tuple[object, str]] = {
+            "step_down": (file.step_down, "no leader hands over"),
+            "data_dir": (file.data_dir or images.image_of(file.programs), "no fault hits the disk"),
+            "[stored]": (file.stored.command, "a term or a vote that was not saved rarely shows"),
+            "[lowest_thresholds]": (file.lowest_thresholds, "a run may never fill a batch or take a snapshot"),
+            "snapshot_writes": (file.snapshot_writes, "a follower may miss too few writes to need a snapshot"),
+            "[events] snapshot": (self._events.get("snapshot"), "snapshots are not counted"),
+        }
+        for name in ("looking", "vote granted", "elected"):
+            keys[f"[events] {name}"] = (self._events.get(name), "no fault can wait for that moment")
+        return {} if file.compose else {key: loss for key, (value, loss) in keys.items() if not value}
+
     def profile(self) -> Profile:
         file = self._file
         # Servers that are already running are of whatever release their owner installed.

@@ -133,7 +133,7 @@ def test_a_pattern_that_never_matched_comes_with_the_lines_that_it_nearly_matche
     assert missed["[patterns] votes"] == ["granted vote to n2 in 1"]
     assert "[patterns] leads" not in missed
     assert [finding["subject"] for finding in found(result, "event-seen")] == ["elected"]
-    assert [finding["subject"] for finding in found(result, "event-never-seen")] == ["snapshot"]
+    assert [finding["subject"] for finding in found(result, "event-never-seen")] == ["vote granted", "snapshot"]
 
 
 def test_a_log_without_a_leader_shows_the_lines_that_look_like_an_election() -> None:

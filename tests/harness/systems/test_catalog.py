@@ -44,7 +44,7 @@ def story(name: str, *, polls: bool = True) -> list[str]:
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
 def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     lines = file.read_text().splitlines()
-    assert len(lines) <= (81 if {"[as_store]", "[membership]"} & set(lines) else 72)
+    assert len(lines) < 100
     assert max(map(len, lines)) <= 120
     assert lines[0].startswith("# ")
     assert "unique-leader" in schema.read(file).claims

@@ -13,7 +13,8 @@ from tests.journeys.command import onethrone
 from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs/writing-a-system.md").read_text()
-FILE = "\n".join(re.findall(r"^```toml\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
+*BLOCKS, TOP_KEYS = re.findall(r"^```toml\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+FILE = "\n".join([TOP_KEYS, *BLOCKS])
 (CLIENT,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 COMMANDS = [shlex.split(line)[2:] for line in PAGE.splitlines() if line.startswith("$ onethrone ")]
 
@@ -46,5 +47,8 @@ def test_etcd_passes_the_check_and_its_logs_can_be_checked_again() -> None:
     result = onethrone(*shown("check", "--hosts"), "--json").expect(0, 2).json
     codes = {finding["code"] for finding in result["findings"]}
     assert codes >= {"matched", "write-works", "read-works", "missing-works", "read-all-works", "restarts", "held"}
+    seen = {finding["subject"] for finding in result["findings"] if finding["code"] == "event-seen"}
+    assert seen >= {"looking", "vote granted", "elected"}
+    assert [finding["subject"] for finding in result["findings"] if finding["code"] == "unstated"] == ["[stored]"]
     assert {finding["topic"] for finding in result["findings"] if finding["level"] == "problem"} <= {"Promises"}
     assert onethrone(*shown("check", "--log"), "--json").expect(0).json["servers"] == result["servers"]
