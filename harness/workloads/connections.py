@@ -72,6 +72,11 @@ def disconnect(connection: SocketLike) -> None:
         connection.close()
 
 
+def has_hung_up(connection: SocketLike | None) -> bool:
+    """Whether the other end has closed it.  Only an SSH channel knows that without being read."""
+    return bool(getattr(connection, "eof_received", False) or getattr(connection, "closed", False))
+
+
 def describe_error(error: BaseException) -> str:
     """Why a connection failed."""
     if isinstance(error, TimeoutError):

@@ -196,8 +196,5 @@ class CostlyClients(Protocol):
     def burst_limits(self) -> BurstLimits:
         """What a host can afford."""
 
-    def reserve(self, connect: Connect, sessions: int) -> None:
-        """Begin to prepare this many sessions for a burst.  Raises what `Clients.connect` does."""
-
-    def connect_reserved(self, connect: Connect, deadline_s: float) -> RegisterClient:
+    def connect_for_burst(self, connect: Connect, deadline_s: float) -> RegisterClient:
         """Like `Clients.connect`, for a burst.  It never delays the other sessions."""

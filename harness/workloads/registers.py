@@ -39,7 +39,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history import OpType
 from onethrone.harness.workloads.appends import Appends
-from onethrone.harness.workloads.connections import describe_error, disconnect
+from onethrone.harness.workloads.connections import describe_error, disconnect, has_hung_up
 from onethrone.harness.workloads.final_reads import FinalReads
 from onethrone.harness.workloads.interface import (
     BurstLimits,
@@ -201,13 +201,13 @@ class RegisterWorkload(Workload):
 
     def open(self, worker: Worker) -> RegisterClient:
         def connect(port: int) -> SocketLike:
-            connection = self._connect(worker.host, port)
+            connection = worker.connection = self._connect(worker.host, port)
             worker.interrupt = partial(disconnect, connection)
             if worker.stopping.is_set():  # too late for `stop` to do it
                 worker.interrupt()
             return connection
 
-        open_session = self._costly.connect_reserved if self._costly and worker.in_burst else self._clients.connect
+        open_session = self._costly.connect_for_burst if self._costly and worker.in_burst else self._clients.connect
         session = open_session(connect, worker.deadline_s)
         worker.interrupt = session.abort
         return session
@@ -223,9 +223,10 @@ class RegisterWorkload(Workload):
         is_full = self.operations.last_value >= BRISK_VALUES_MAX
         return limits._replace(rate_per_s=GENTLE_RATE_PER_S) if is_full else limits
 
-    def reserve(self, host: str, sessions: int) -> None:
-        if self._costly:
-            self._costly.reserve(partial(self._connect, host), sessions)
+    def prepare(self, worker: Worker) -> bool:
+        if has_hung_up(worker.connection):
+            worker.drop_session()
+        return worker.open()
 
     def _session(self, host: str) -> RegisterClient:
         return self._clients.connect(lambda port: self._connect(host, port), self.options.deadline_s)

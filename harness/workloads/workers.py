@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.history import OpType
 from onethrone.harness import UsageError, describe_unexpected
-from onethrone.harness.workloads.interface import BurstLimits
+from onethrone.harness.workloads.interface import BurstLimits, SocketLike
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, Operations
 
 LOG = logging.getLogger("onethrone.workload")
@@ -156,14 +156,16 @@ class Workload:
         """What a burst may ask of this client now."""
         return BurstLimits(rate_per_s=100.0)
 
-    def reserve(self, host: str, sessions: int) -> None:
-        """Prepare this many sessions for a burst, if they are slow to open.  Raises one of NO_SESSION."""
+    def prepare(self, worker: Worker) -> bool:
+        """Give a worker a session for later, in place of one that is lost.  Returns whether it has one."""
+        return False  # nothing shows that an idle session is lost
 
 
 class Worker(threading.Thread):
     """Performs the steps of one generator.
 
     Attributes:
+        connection: That of its last session, if the workload knows it.
         outcome: That of the last step; None if it got no session.
         error: Why the last attempt to open a session failed, if it did.
         deadline_s: For the operations of its next session.
@@ -181,6 +183,7 @@ class Worker(threading.Thread):
         self.host = host
         self.random = rng
         self.session: Any = None
+        self.connection: SocketLike | None = None
         self.outcome: OpType | None = None
         self.error: Exception | None = None
         self.deadline_s = workload.options.deadline_s

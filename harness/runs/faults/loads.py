@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
+from collections import defaultdict
 from collections.abc import Mapping
+from functools import partial
 
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.workloads.bursts import Burst
-from onethrone.harness.workloads.operations import NO_SESSION
 from onethrone.harness.workloads.workers import Steps, Worker, Workload
 from onethrone.nemesis.faults import KINDS, Request
 from onethrone.nemesis.kinds.load import IN_FLIGHT
 from onethrone.nemesis.timeline import ScheduleCursor
 
-AHEAD_S, RESERVE_PERIOD_S = 5.0, 0.5
-"""Seconds before a burst from which its sessions are reserved, and between reminders: a restart loses them."""
+AHEAD_S, PREPARE_PERIOD_S = 5.0, 0.3
+"""Seconds before a burst from which its sessions are opened, and between checks for lost ones."""
 
 
 class Loads:
@@ -23,32 +23,41 @@ class Loads:
 
     def __init__(self, workload: Workload) -> None:
         self._workload = workload
-        self._bursts: dict[str, dict[str, Burst]] = {}
+        self._bursts: dict[str, dict[str, Burst]] = defaultdict(dict)
         """By host and fault."""
+        self._ready: dict[str, Burst] = {}
+        """By host, the next one."""
 
     def prepare(self, cursor: ScheduleCursor) -> None:
         """Have sessions ready for each burst of a schedule.  Any server may turn out to be its target."""
-
-        def reserve(worker: Worker) -> Steps:
-            while worker.sleep(RESERVE_PERIOD_S) and worker.await_membership():
-                if writers := [one.params["writers"] for one in cursor.upcoming(AHEAD_S) if KINDS[one.kind].is_load]:
-                    with contextlib.suppress(*NO_SESSION):
-                        self._workload.reserve(worker.host, IN_FLIGHT * max(writers))
-            yield from ()
-
         for host in self._workload.hosts:
-            self._workload.spawn(f"reserve-{host}", host, reserve)
+            self._workload.spawn(f"prepare-{host}", host, partial(self._keep_ready, cursor))
+
+    def _keep_ready(self, cursor: ScheduleCursor, worker: Worker) -> Steps:
+        host = worker.host
+        while worker.await_membership():
+            writers = [fault.params["writers"] for fault in cursor.upcoming(AHEAD_S) if KINDS[fault.kind].is_load]
+            if writers and not self._bursts[host]:
+                self._ready.setdefault(host, Burst(self._workload, host)).prepare(self._sessions(host, max(writers)))
+            worker.sleep(PREPARE_PERIOD_S)
+        if unused := self._ready.pop(host, None):
+            unused.stop()
+        yield from ()
+
+    def _sessions(self, host: str, writers: int) -> int:
+        in_use = sum(burst.sessions for burst in list(self._bursts[host].values()))
+        return max(1, min(IN_FLIGHT * writers, self._workload.burst_limits().sessions - in_use))
 
     def send_all(self, requests: Mapping[str, Request]) -> dict[str, Answer]:
         """Start or stop a burst on each of these hosts."""
         return {host: self._answer(host, request, len(requests)) for host, request in requests.items()}
 
     def _answer(self, host: str, request: Request, hosts: int) -> Answer:
-        began_ns, bursts, evidence = time.monotonic_ns(), self._bursts.setdefault(host, {}), {}
+        began_ns, bursts, evidence = time.monotonic_ns(), self._bursts[host], {}
         if request["do"] != "undo":
-            free = self._workload.burst_limits().sessions - sum(burst.sessions for burst in list(bursts.values()))
-            sessions = evidence["sessions"] = max(1, min(IN_FLIGHT * request["writers"], free))
-            bursts[request["fault"]] = Burst(self._workload, host, sessions, request.get("writes", 0), 1 / hosts)
+            sessions = evidence["sessions"] = self._sessions(host, request["writers"])
+            bursts[request["fault"]] = self._ready.pop(host, None) or Burst(self._workload, host)
+            bursts[request["fault"]].start(sessions, request.get("writes", 0), 1 / hosts)
         elif burst := bursts.pop(request["fault"], None):
             burst.stop()
             evidence = {"sent": burst.sent, "acknowledged": burst.acknowledged}

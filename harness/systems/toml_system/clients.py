@@ -15,7 +15,6 @@ Anything else has an unknown outcome, because a misread answer would accuse the 
 
 from __future__ import annotations
 
-import contextlib
 import json
 import math
 import re
@@ -46,8 +45,8 @@ _TRANSIT_S = 0.5
 """Seconds that the host has to report that a driver is still starting."""
 _TIMED_OPENS = 8
 """Number of sessions after which we know how long a driver takes to start."""
-_BURST_START_S = 2.0
-"""A host has as many drivers for bursts as start in this many seconds.  That bounds their memory, too."""
+_BURST_CPU_S = 2.0
+"""A host has as many drivers for bursts as start in this much CPU time.  That bounds their memory, too."""
 _COMMAND_BURSTS = BurstLimits(sessions=24, rate_per_s=20.0)
 
 
@@ -62,6 +61,8 @@ class Response(msgspec.Struct, frozen=True):
     starting: bool = False
     start_s: float = 0.0
     """The shortest time that a driver has taken to start; 0 if none was timed."""
+    cpu_s: float = 0.0
+    """The CPU time of the last start that was timed."""
 
 
 class CommandClients:
@@ -73,6 +74,7 @@ class CommandClients:
         self._driver = driver
         self._warnings: set[str] = set()
         self._starts_s: list[float] = []
+        self._start_cpu_s = math.inf
 
     def connect(
         self, connect: Connect, deadline_s: float, *, burst: bool = False
@@ -81,26 +83,22 @@ class CommandClients:
             return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
         session = DriverRegisters(connect(self._port), deadline_s)
         try:
-            start_s = session.open(burst=burst, start_s=self._known_start_s())
+            opened = session.open(burst=burst, start_s=self._known_start_s())
         except (ClientError, TimeoutError):
             session.close()
             raise
-        if start_s:
-            self._starts_s = sorted([*self._starts_s, start_s])[:_TIMED_OPENS]
+        if opened.start_s and opened.cpu_s:
+            self._start_cpu_s = min(self._start_cpu_s, opened.cpu_s)
+            self._starts_s = sorted([*self._starts_s, opened.start_s])[:_TIMED_OPENS]
         return session
 
-    def connect_reserved(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
+    def connect_for_burst(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
         return self.connect(connect, deadline_s, burst=True)
 
     def burst_limits(self) -> BurstLimits:
         if not self._starts_s:
             return _COMMAND_BURSTS
-        return BurstLimits(sessions=min(BurstLimits().sessions, math.ceil(_BURST_START_S / self._starts_s[0])))
-
-    def reserve(self, connect: Connect, sessions: int) -> None:
-        if self._starts_s:
-            with contextlib.closing(DriverRegisters(connect(self._port), _TRANSIT_S)) as session:
-                session.reserve(min(sessions, self.burst_limits().sessions), self._known_start_s())
+        return BurstLimits(sessions=min(BurstLimits().sessions, math.ceil(_BURST_CPU_S / self._start_cpu_s)))
 
     def _known_start_s(self) -> float:
         """We remember it for the hosts, which forget it when their server restarts."""
@@ -124,17 +122,14 @@ class _HostSession(ClientSession):
 class DriverRegisters(_HostSession):
     """Implements `ListClient` with a long-lived process."""
 
-    def open(self, *, burst: bool, start_s: float) -> float:
-        """Wait for a driver, and return `Response.start_s`.  Raises `ClientError` or TimeoutError."""
+    def open(self, *, burst: bool, start_s: float) -> Response:
+        """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
         response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, start_s=start_s)
         if response.error:
             raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:
             raise TimeoutError("the client is still starting")
-        return response.start_s
-
-    def reserve(self, drivers: int, start_s: float) -> None:
-        self._exchange("reserve", drivers, self._deadline_s, burst=True, start_s=start_s)
+        return response
 
     def write(self, value: int) -> None:
         self._call("write", value, self._deadline_s)

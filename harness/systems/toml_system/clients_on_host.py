@@ -6,7 +6,7 @@ The model.  `commands_on_host` starts this program beside the server, but as a h
 pauses the server must not pause its clients.  Each connection to our port is a session.  Its requests either run one
 command each, or go to a *driver*, the long-lived process that `[clients] command` starts.  They are JSON lines:
 
-    {"do": "open", "within_s": 2}                  {"code": 0, "start_s": 0.02}
+    {"do": "open", "within_s": 2}                  {"code": 0, "start_s": 0.03, "cpu_s": 0.02}
     {"do": "write", "value": 7, "within_s": 2}     {"code": 0, "stdout": "ok", "stderr": ""}
     {"do": "read", "value": 7, "within_s": 2}      {"error": "no answer in time"}
 
@@ -20,7 +20,7 @@ The rules:
 3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes.  It is never part of an answer.
 4.  This program kills its clients and exits when its stdin is closed, as happens however its parent ends.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
-6.  Bursts have drivers of their own, so they never delay other sessions.  `reserve` starts some ahead of time.
+6.  Bursts have drivers of their own, so they never delay other sessions.
 """
 
 from __future__ import annotations
@@ -168,6 +168,16 @@ class Client:
         """Whether it neither prints nor exits in this time."""
         return not select.select([self._stdout], [], [], for_s)[0]
 
+    def cpu_s(self) -> float:
+        """The CPU time that its process group has used, rounded up."""
+        ticks = 1
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with contextlib.suppress(OSError):
+                if os.getpgid(int(pid)) == self._process.pid:
+                    with open(f"/proc/{pid}/stat", "rb") as stat:
+                        ticks += sum(map(int, stat.read().rpartition(b")")[2].split()[11:15]))
+        return ticks / os.sysconf("SC_CLK_TCK")
+
     def kill(self) -> None:
         with contextlib.suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
@@ -190,11 +200,9 @@ class DriverPool:
         self._idle: list[Client] = []
         self._changed = threading.Condition()
         self._wanted = False
-        self._started: set[Client] = set()
-        self._missing = 0
-        """Number of drivers to start although no session waits."""
         self.known_start_s = self.timed_start_s = 0.0
         """The shortest start, according to the controller and to our own clock; 0 if it is unknown."""
+        self.start_cpu_s = 0.0
         self._failure = ""
         """Why the last start failed; empty if it did not."""
         threading.Thread(target=self._refill, daemon=True).start()
@@ -212,12 +220,6 @@ class DriverPool:
             self._changed.notify_all()
             return self._idle.pop()
 
-    def reserve(self, drivers: int) -> None:
-        """Start drivers until there are this many, with or without a session."""
-        with self._changed:
-            self._missing = drivers - len(self._started & Client.running)
-            self._changed.notify_all()
-
     def release(self, driver: Client) -> None:
         with self._changed:
             self._idle.append(driver)
@@ -227,23 +229,17 @@ class DriverPool:
         """Start one driver at a time.  After a failure, try again only when a session asks."""
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._is_urgent() or self._missing > 0)
-                self._changed.wait_for(self._is_urgent, self.known_start_s)  # leaves the servers some CPU time
+                self._changed.wait_for(lambda: self._wanted and not self._idle)
             try:
                 driver = self._start()
             except NoAnswer as error:
                 with self._changed:
-                    self._failure, self._wanted, self._missing = str(error), False, 0
+                    self._failure, self._wanted = str(error), False
                     self._changed.notify_all()
                 time.sleep(RESTART_PAUSE_S)
             else:
-                with self._changed:
-                    self._failure, self._missing = "", self._missing - 1
-                    self._started = self._started & Client.running | {driver}
-                    self.release(driver)
-
-    def _is_urgent(self) -> bool:
-        return self._wanted and not self._idle
+                self._failure = ""
+                self.release(driver)
 
     def _start(self) -> Client:
         """Raises NoAnswer."""
@@ -265,6 +261,7 @@ class DriverPool:
             problem = f"the client did not answer `read 0` within {START_S:g} s (does it flush its stdout?)"
             raise NoAnswer(f"{problem}: {driver.stderr}" if driver.stderr else problem) from None
         self.timed_start_s = min(self.timed_start_s or START_S, time.monotonic() - started)
+        self.start_cpu_s = driver.cpu_s()
         return driver
 
 
@@ -292,7 +289,7 @@ class Session:
     def _respond(self, request: dict[str, Any]) -> Response:
         operation, within_s = request["do"], float(request["within_s"])
         try:
-            if operation in ("open", "reserve"):
+            if operation == "open":
                 return self._open(request)
             if operation not in OPERATIONS:
                 raise ValueError(operation)
@@ -308,13 +305,10 @@ class Session:
         pool = self._pool = self._pools[bool(request.get("burst"))]
         pool.known_start_s = float(request.get("start_s", 0))
         try:
-            if request["do"] == "reserve":
-                pool.reserve(int(request["value"]))
-            else:
-                self._driver = pool.take(float(request["within_s"]))
+            self._driver = pool.take(float(request["within_s"]))
         except TimeoutError:
             return {"starting": True}
-        return {"code": 0, "start_s": pool.timed_start_s}
+        return {"code": 0, "start_s": pool.timed_start_s, "cpu_s": pool.start_cpu_s}
 
     def _run_command(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
         command = self._commands.config["clients"][operation].replace("{value}", str(value))

@@ -165,7 +165,8 @@ def test_a_host_has_workers_only_while_its_server_is_a_member() -> None:
 
 def test_a_burst_performs_the_clients_own_operations() -> None:
     workload, rows = create(Puts)
-    burst = Burst(workload, "n2", sessions=3, writes=10)
+    burst = Burst(workload, "n2")
+    burst.start(sessions=3, writes=10)
     until(lambda: burst.acknowledged >= 10, 120, "the burst ends", 0.01)
     assert workload.stop()
     assert sorted(row.value for row in rows if row.type == "ok") == [[value, "n2"] for value in range(1, 11)]

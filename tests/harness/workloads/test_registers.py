@@ -307,9 +307,36 @@ def test_a_burst_writes_once_per_session_at_a_silent_server_and_goes_on_when_it_
     with working(replicas, tmp_path, deadline_s=0.02) as work:
         replicas.silent = {"n1"}
         until(lambda: ("n1", "write") in replicas.waiting)
-        burst = Burst(work, "n1", sessions=30, writes=100)
+        burst = Burst(work, "n1")
+        burst.start(sessions=30, writes=100)
         until(lambda: burst.sent >= 30 and work.operations.counts["create"]["info"] >= 34)
         assert (burst.sent, burst.acknowledged) == (30, 0)
         replicas.silent = set()
         until(lambda: burst.acknowledged >= 70)
     assert burst.sent == 100
+
+
+@pytest.mark.parametrize("are_lost", [False, True])
+def test_a_burst_uses_the_sessions_that_it_has_prepared_unless_they_are_lost(
+    are_lost: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened = []
+
+    def connect(host: str, port: int) -> Any:
+        opened.append(host)
+        return HostName(host)
+
+    replicas = Replicas()
+    replicas.silent = {"n1"}
+    with Writer(tmp_path / "history.jsonl") as history:
+        work = RegisterWorkload(
+            HOSTS, replicas, connect, recording(history), WorkloadOptions(deadline_s=60), ClusterNews()
+        )
+        burst = Burst(work, "n1")
+        burst.prepare(5)
+        assert (len(opened), burst.sent) == (5, 0)
+        monkeypatch.setattr(HostName, "eof_received", are_lost, raising=False)
+        burst.start(3)
+        until(lambda: burst.sent >= 3)
+        assert work.stop()
+    assert (len(opened), burst.sent) == (8 if are_lost else 5, 3)

@@ -94,7 +94,7 @@ def test_a_driver_writes_reads_and_refuses(python: str) -> None:
         assert "RFC 8996" not in server.log
 
 
-def test_a_burst_gets_its_own_drivers_early_although_the_server_answers_no_read() -> None:
+def test_a_burst_gets_its_own_drivers_although_the_server_answers_no_read() -> None:
     driver = "echo $$ >> pids; while read -r verb _; do test $verb = write && echo ok; done"
     address = f"{network()}.1"
     with sessions(command=driver, address=address) as (server, _):
@@ -104,12 +104,20 @@ def test_a_burst_gets_its_own_drivers_early_although_the_server_answers_no_read(
 
         clients = CommandClients(PORT, driver=True)
         clients._starts_s = [0.01] * 8
-        clients.reserve(connect, 5)
-        server.wait(lambda: (server.folder / "data/pids").exists() and len(drivers(server)) == 5)
-        for open_session, takes_reserved in ((clients.connect_reserved, True), (clients.connect, False)):
+        for value, open_session in enumerate((clients.connect_for_burst, clients.connect), 1):
             with contextlib.closing(open_session(connect, 60)) as client:
-                client.write(1)
-            assert (len(drivers(server)) == 5) is takes_reserved
+                client.write(value)
+        server.wait(lambda: len(drivers(server)) == 4)  # each pool has one in reserve
+
+
+@pytest.mark.parametrize(
+    ("start", "is_costly"), [("time.sleep(0.25)", False), ("while time.process_time() < 0.25: 0", True)]
+)
+def test_a_burst_has_few_drivers_if_their_start_takes_much_cpu_time(start: str, is_costly: bool) -> None:
+    address, clients = f"{network()}.1", CommandClients(PORT, driver=True)
+    with sessions(command=f"{sys.executable} -Sc 'import time\n{start}'; {DRIVER}", address=address):
+        clients.connect(lambda port: socket.create_connection((address, port), 60), 60).close()
+    assert (clients.burst_limits().sessions < 10) is is_costly
 
 
 def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
