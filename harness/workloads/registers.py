@@ -150,8 +150,6 @@ class RegisterWorkload(Workload):
         self._changed = threading.Condition()
         self._newest = 0
         """The value that was committed last."""
-        self._scouted = 0
-        """Number of leaders through which a scout has written.  The first value of each is read at once."""
         self._written_at = 0.0
         """When a writer's write was last acknowledged, by `time.monotonic`."""
         self._readers: list[_Reader] = []
@@ -184,9 +182,8 @@ class RegisterWorkload(Workload):
 
     def stop(self, deadline_s: float | None = None) -> bool:
         """An operation in progress becomes `info`."""
-        with self._changed:
-            self._stop.set()
-            self._changed.notify_all()
+        self._stop.set()
+        self._wake_readers()
         return super().stop(deadline_s)
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
@@ -298,9 +295,7 @@ class RegisterWorkload(Workload):
             yield from self._try_write(worker)
             if worker.outcome == "ok" and first_at is None:
                 first_at = time.monotonic()
-                with self._changed:
-                    self._scouted += 1
-                    self._changed.notify_all()
+                self._wake_readers()
                 if deposed and not self._cluster.is_paused(deposed):
                     self.spawn(f"probe-{deposed}", deposed, partial(self._probe, within_s=RECONNECT_PAUSE_S))
             pause_s = self._take_turn() if worker.outcome == "ok" else RECONNECT_PAUSE_S
@@ -338,6 +333,12 @@ class RegisterWorkload(Workload):
     def _take_turn(self) -> float:
         return self._turns.take(self._periods_s()[0])
 
+    def _wake_readers(self) -> None:
+        with self._changed:
+            for reader in self._readers:
+                reader.urgent.set()
+            self._changed.notify_all()
+
     def _on_commit(self, value: int) -> None:
         with self._changed:
             self._newest = value
@@ -350,7 +351,8 @@ class _Reader:
     def __init__(self, workload: RegisterWorkload, host: str) -> None:
         self._workload = workload
         self._host = host
-        self._scouted = 0
+        self.urgent = threading.Event()
+        """Ends the wait for its turn: a new leader has acknowledged its first value, or the workload stops."""
         self._reading: RegisterClient | None = None
         """The session of the read in progress."""
         self._overdue_at = 0.0
@@ -374,7 +376,7 @@ class _Reader:
             period_s = self._workload._periods_s()[1]
             if not worker.open():
                 worker.sleep(RECONNECT_PAUSE_S)
-            elif value := self._await_turn(worker, due, period_s):
+            elif value := self._await_turn(due, period_s):
                 yield partial(self._read, value)
                 turns = REFUSED_TURNS if worker.outcome == "fail" else 1
                 if worker.outcome == "ok" and not self._abandoned and worker.random.random() < SECOND_READS:
@@ -384,18 +386,15 @@ class _Reader:
                     worker.drop_session()
                 due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + turns * period_s
 
-    def _await_turn(self, worker: Worker, due: float, period_s: float) -> int:
+    def _await_turn(self, due: float, period_s: float) -> int:
         """The value to read: the first one that is committed after `due`, or else the newest.  0: none yet."""
         workload, cluster = self._workload, self._workload._cluster
-
-        def is_urgent() -> bool:
-            return worker.stopping.is_set() or workload._scouted != self._scouted
-
+        self.urgent.wait(due - time.monotonic())
         with workload._changed:
-            workload._changed.wait_for(is_urgent, due - time.monotonic())
             before = workload._newest
-            is_new = workload._changed.wait_for(lambda: is_urgent() or workload._newest != before, period_s)
-            self._scouted, newest = workload._scouted, workload._newest
+            is_new = workload._changed.wait_for(lambda: self.urgent.is_set() or workload._newest != before, period_s)
+            self.urgent.clear()
+            newest = workload._newest
         return newest if not cluster.is_paused(self._host) or (is_new and cluster.leader() != self._host) else 0
 
     def _second_value(self, worker: Worker) -> int:
