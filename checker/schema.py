@@ -229,6 +229,10 @@ class RunOp(msgspec.Struct):
     """Whether the user chose neither a schedule nor kinds of fault.  The run must then judge a failover."""
     impossible_faults: dict[str, str] = {}
     """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
+    scenarios: dict[str, list[str]] = {}
+    """Scenario -> its signs (`checker.scenarios`), for those that a drawn schedule could have."""
+    impossible_scenarios: dict[str, str] = {}
+    """Scenario -> why this run could not have it."""
     latency: dict[str, float] = {}
     """The `delay_ms` and `jitter_ms` of every link, for the whole run.  The bounds include it already."""
     read_mode: str = ""
@@ -725,6 +729,8 @@ class FaultOp(msgspec.Struct, gc=False):
     port: int | None = None
     targets: list[str] = []
     """The hosts that it was aimed at."""
+    scenario: str = ""
+    """The occurrence that it belongs to, such as "stale-voter.3"."""
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     corrupts: bool | None = None

@@ -71,10 +71,12 @@ def _longer(one_s: float | None, other_s: float | None) -> float | None:
 
 
 class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a run cannot test, however long it lasts.  Each kind of fault, and each promise, comes with the reason."""
+    """What a run cannot test.  Each kind of fault, each promise and each scenario comes with the reason."""
 
     faults: dict[str, str] = {}
     promises: dict[str, str] = {}
+    scenarios: dict[str, str] = {}
+    """Those that a finished run did not reach."""
 
     @classmethod
     def of(cls, run: RunOp, results: Collection[Result] = (), end: End | None = None) -> Untestable:
@@ -98,13 +100,17 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         return {name: why for name, why in self.promises.items() if name not in internal}
 
     @property
+    def _by_noun(self) -> dict[str, dict[str, str]]:
+        return {"fault": self.faults, "promise": self.claimable, "scenario": self.scenarios}
+
+    @property
     def sentence(self) -> str:
         """The names in one sentence; empty if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
         'Could not be tested: the fault delay; the promises votes and stored.'
         """
-        lists = "; ".join(filter(None, [_named("fault", self.faults), _named("promise", self.claimable)]))
+        lists = "; ".join(filter(None, (_named(noun, names) for noun, names in self._by_noun.items())))
         return lists and f"Could not be tested: {lists}."
 
     @property
@@ -112,7 +118,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         """A line for each reason, such as "the faults delay and reorder: WHY"."""
         return [
             f"{_named(noun, [name for name in reasons if reasons[name] == why])}: {why}"
-            for noun, reasons in (("fault", self.faults), ("promise", self.claimable))
+            for noun, reasons in self._by_noun.items()
             for why in dict.fromkeys(reasons.values())
         ]
 

@@ -24,6 +24,7 @@ from onethrone.checker import (
     fast_runs,
     group_results,
     name_outages,
+    scenarios,
     summary,
     vacuity,
 )
@@ -39,6 +40,7 @@ from onethrone.checker.history.custom import note_text
 from onethrone.checker.interface import Promise
 from onethrone.checker.reported_errors import ReportedError, ReportedErrors
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -78,7 +80,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     fault_damage: list[Violation] = []
     """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
     untestable: Untestable = Untestable()
-    """The faults and the promises that the run could not test."""
+    """The faults, promises and scenarios that the run could not test."""
+    scenarios: dict[str, Reach] = {}
+    """For a drawn schedule, how often each was tried and reached."""
     speedup: float = 1
     """The factor by which the system's timeouts were divided."""
     fast_misses: list[Violation] = []
@@ -289,6 +293,7 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
     is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_JUDGED])  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
         reasons.insert(0, failovers.why_none(run))
+    reaches, untestable = scenarios.of(table), Untestable.of(run, results.values(), table.end)
     verdict = Verdict(
         valid="unknown" if valid is True and reasons else valid,
         summary="",
@@ -301,7 +306,8 @@ def judge(table: Table, path: Path, ops: Iterable[Op] = (), promises: custom.Cus
         words=run.words,
         limits=[limit for result in results.values() for limit in result.limits],
         fault_damage=fault_damage.listed(table, results.values()),
-        untestable=Untestable.of(run, results.values(), table.end),
+        untestable=msgspec.structs.replace(untestable, scenarios=scenarios.unreached(reaches)),
+        scenarios=reaches,
         speedup=run.speedup,
         fast_misses=_fast_misses(table, results),
         subject=run.subject,
@@ -393,6 +399,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits),
+        scenarios.describe(verdict.scenarios),
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_damage_text,

@@ -12,7 +12,7 @@ The rules:
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
-    @scenario(Sign.NEW_LEADER)
+    @scenario(Sign.CONTESTED)
     def restart_of_all(script: Script) -> None:
         "All servers crash at once."
         script.hit(CRASH, "all", 0.5)
@@ -72,10 +72,8 @@ LONG_CUT_S = (27.0, 33.0)
 class Sign(enum.Enum):
     """What a history shows between the first fault of a scenario and the next scenario."""
 
-    FAULTS = "its faults took effect"
-    NEW_LEADER = "a leader was elected"
     FAILOVER = "another server took over from the leader"
-    LEADERS_IN_A_ROW = "two leaders in a row were cut off"
+    LEADERS_IN_A_ROW = "two leaders in a row were cut off with unacknowledged writes"
     TAIL = "a cut-off leader left writes unacknowledged"
     RESTART_IN_ELECTION = "a server went down and started again within an election"
     STALE_VOTER = "a server that had missed writes came back while there was no leader"
@@ -85,6 +83,17 @@ class Sign(enum.Enum):
     RECOVERING = "a fault struck before a restarted server had rejoined"
     HANDOVER = "a leader was asked to step down, and a fault struck before its successor led"
     SNAPSHOT = "a server installed a snapshot"
+    LONG_CUT = "a server was cut off until TCP had backed off"
+    WHOLE_BOUND = "a fault lasted for a whole bound"
+    WRONG_NAME = "a server moved, or looked up a wrong name"
+    MEMBER_CHANGE = "a change of members took effect"
+    OVERLAPPING_CHANGES = "a change of members was requested while another was undecided"
+    CHANGE_AT_DEPOSED = "a change of members went to a cut-off leader"
+
+    @property
+    def key(self) -> str:
+        """Its name in a history, and in `checker.signs`."""
+        return self.name.lower().replace("_", "-")
 
 
 class Scenario(NamedTuple):
@@ -94,9 +103,10 @@ class Scenario(NamedTuple):
         name: Its name in plans, schedules and reports.
         doc: One sentence: what happens.
         write: The function.  It raises `Impossible` if the run lacks what it needs.
-        shows: The signs by which it is reached.
+        shows: The signs by which it is reached, beside a verified fault.
         introduces: The kinds of fault that it exists for, and that are not drawn at random.
         lasts_long: Whether it takes tens of seconds, also in a fast run.
+        is_race: Whether a fault has to land within a small part of a timeout, which is rare in a fast run.
     """
 
     name: str
@@ -105,6 +115,7 @@ class Scenario(NamedTuple):
     shows: tuple[Sign, ...]
     introduces: tuple[str, ...]
     lasts_long: bool
+    is_race: bool
 
     def why_not(self, context: Context) -> Impossible | None:
         """What it lacks in this cluster; None if it can be drawn."""
@@ -120,13 +131,13 @@ SCENARIOS: dict[str, Scenario] = {}
 
 
 def scenario(
-    *shows: Sign, introduces: tuple[str, ...] = (), lasts_long: bool = False
+    *shows: Sign, introduces: tuple[str, ...] = (), lasts_long: bool = False, is_race: bool = False
 ) -> Callable[[Callable[[Script], None]], Scenario]:
     """Makes a `Scenario` of a function, with the function's name and the first line of its docstring."""
 
     def register(write: Callable[[Script], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long)
+        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race)
         return SCENARIOS[name]
 
     return register
@@ -135,7 +146,7 @@ def scenario(
 # ---- any kind of fault -----------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.FAULTS)
+@scenario()
 def random_faults(script: Script) -> None:
     """The leader is deposed, and a few faults of any kind overlap the election."""
     rng, timeout_s = script.rng, script.context.timeout_s
@@ -168,7 +179,7 @@ def failover(script: Script) -> None:
 # ---- elections -------------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.RESTART_IN_ELECTION)
+@scenario(Sign.RESTART_IN_ELECTION, is_race=True)
 def restart_in_election(script: Script) -> None:
     """Servers restart just after they have voted, and meet a rival that has not heard of that term."""
     _slow_links(script, _trip(script))
@@ -217,7 +228,7 @@ def slow_election(script: Script) -> None:
     script.sleep(4)
 
 
-@scenario(Sign.CONTESTED)
+@scenario(Sign.CONTESTED, is_race=True)
 def late_votes(script: Script) -> None:
     """The votes for a candidate are held up until the others have elected somebody else."""
     script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
@@ -269,7 +280,7 @@ def uncommitted_tail(script: Script) -> None:
     script.converge()
 
 
-@scenario(Sign.LEADERS_IN_A_ROW, Sign.TAIL)
+@scenario(Sign.LEADERS_IN_A_ROW, is_race=True)
 def leaders_in_a_row(script: Script) -> None:
     """Two leaders take turns, each cut off before it has replicated all of its tail: Figure 8 of the Raft paper."""
     trip = _trip(script)
@@ -360,7 +371,7 @@ def crash_in_recovery(script: Script) -> None:
 # ---- faults that last ------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.FAULTS, lasts_long=True)
+@scenario(Sign.LONG_CUT, lasts_long=True)
 def long_cut(script: Script) -> None:
     """A silent cut lasts until TCP and the servers' retries have backed off, also in a fast run."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
@@ -368,7 +379,7 @@ def long_cut(script: Script) -> None:
     script.sleep(seconds=max(script.rng.uniform(*LONG_CUT_S), 3 * script.context.detect_s))
 
 
-@scenario(Sign.FAULTS, lasts_long=True)
+@scenario(Sign.WHOLE_BOUND, lasts_long=True)
 def gray_failure(script: Script) -> None:
     """One server or link half works for longer than the bound, beside a healthy majority."""
     gray = [template for template in templates.others() if _is_gray(template)]
@@ -382,7 +393,7 @@ def gray_failure(script: Script) -> None:
 # ---- names, members and data -----------------------------------------------------------------------------------------
 
 
-@scenario(Sign.FAULTS, introduces=NAME_KINDS)
+@scenario(Sign.WRONG_NAME, introduces=NAME_KINDS)
 def wrong_name(script: Script) -> None:
     """A name is wrong, or a server has moved, just when its peers have to connect again."""
     if not (faults := script.names.next()):
@@ -391,7 +402,7 @@ def wrong_name(script: Script) -> None:
         script.add(templates.sized(fault, script.context.detect_s))
 
 
-@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+@scenario(Sign.MEMBER_CHANGE, introduces=MEMBER_KINDS)
 def member_change(script: Script) -> None:
     """A server joins or leaves, and a fault strikes while that change is under way."""
     if not (faults := script.members.next()):
@@ -400,7 +411,7 @@ def member_change(script: Script) -> None:
         script.add(fault)
 
 
-@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+@scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBER_KINDS)
 def change_at_deposed_leader(script: Script) -> None:
     """A cut-off leader is asked to change the members, while or after the others replace it."""
     old = _cut_off_leader(script)
@@ -411,7 +422,7 @@ def change_at_deposed_leader(script: Script) -> None:
     _write(script, "all", 2, writers=1)
 
 
-@scenario(Sign.FAULTS, introduces=MEMBER_KINDS)
+@scenario(Sign.OVERLAPPING_CHANGES, introduces=MEMBER_KINDS)
 def overlapping_changes(script: Script) -> None:
     """A cut-off leader is asked for two removals at once, which together would make its side a majority."""
     changes, left = script.context.changes, script.members.voters - 2
@@ -427,7 +438,7 @@ def overlapping_changes(script: Script) -> None:
         raise Impossible(needs="two spare hosts")
 
 
-@scenario(Sign.FAULTS, introduces=tuple(name for name, kind in KINDS.items() if kind.alone))
+@scenario(introduces=tuple(name for name, kind in KINDS.items() if kind.alone))
 def damaged_data(script: Script) -> None:
     """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
     if not (template := next(script.damaging, None)):

@@ -105,6 +105,10 @@ class Fault:
         longest_ms = self._last_evidence.get(host, {}).get("longest_ms")
         return longest_ms / 1000 if isinstance(longest_ms, int | float) and 0 <= longest_ms < FOREVER else None
 
+    def held_sync_at_exit(self, host: str) -> bool:
+        """Whether this host's server died while the fault held one of its syncs."""
+        return bool(self._last_evidence.get(host, {}).get("killed"))
+
     def pending(self, *outcomes: str) -> Intervals:
         """Returns when a step waited for an answer of one of these types."""
         steps = (step for step in self.steps if step.outcome in outcomes)

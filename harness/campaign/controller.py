@@ -53,12 +53,11 @@ from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, 
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, plan_of
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
-    hosts_of,
     local_ensembles,
     run_lengths_s,
-    run_plan,
     spec_of,
 )
 from onethrone.harness.campaign.planning.rotation import targets_on
@@ -378,7 +377,8 @@ class Controller:
             if over_budget := self.state.over_budget():
                 self._halt(over_budget)
             else:
-                self._start(worker, self.state.next_run(worker.name, too_long))
+                hurried = {target for target in expected_s if expected_s[target] + LONG_S > self._left_s()}
+                self._start(worker, self.state.next_run(worker.name, too_long, hurried))
         elif all(not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self.workers):
             needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
             needs, left = durations.text(needs_s), durations.text(left_s)
@@ -481,11 +481,10 @@ class Controller:
 
     def _run_plan(self, job: Job, folder: Path) -> tuple[Plan, float]:
         """The plan of a run on hosts, and the length of its schedule.  Raises OSError."""
-        plan = self.plan
-        hosts = hosts_of(plan, job.worker, job.servers)
-        run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
-        run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
-        return self._at_own_settings(run, job, folder) if job.confirms else (run, self._run_lengths_s[job.target])
+        run = plan_of(self.plan, job)
+        if job.confirms:
+            return self._at_own_settings(run, job, folder)
+        return run, self._run_lengths_s[job.target] + extra_s(self.plan, job)
 
     def _at_own_settings(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
         """The plan and the length of a confirmation, whose schedule goes into `folder`.  Raises OSError."""
@@ -521,7 +520,7 @@ class Controller:
             self._postpone(worker)
             return
         if job.is_run and not job.confirms:
-            worker.shared.took_s[job.target] = self._clock.now() - worker.started_at
+            worker.shared.took_s[job.target] = self._clock.now() - worker.started_at - extra_s(self.plan, job)
         if worker.judging:
             self._on_judge_exit(worker, pending, folder, code, why)
         else:

@@ -92,12 +92,21 @@ class Job(msgspec.Struct, omit_defaults=True):
     """For a follow-up: the folder of the failing run, relative to the campaign."""
     repeats: str = ""
     """The id of the run that this one repeats, because it was lost."""
+    scenarios: tuple[str, ...] = ()
+    """Those that a run draws (`harness.campaign.planning.swarm`); empty for the whole storm."""
+    low_thresholds: bool = False
     attempt: int = 1
     """2 for a repeat, 3 for the repeat of that."""
     replaces: str = ""
     """The id of the aborted run whose place this one takes."""
     confirms: _Name = ""
     """The id of the fast run that this one repeats at the user's own settings.  `run` is the folder of that run."""
+
+    @property
+    def faults(self) -> str:
+        """What a run draws, in words."""
+        drawn = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
+        return f"{drawn}, low thresholds" if self.low_thresholds else drawn
 
     @property
     def is_repeat(self) -> bool:

@@ -29,8 +29,10 @@ from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_scenarios
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
+from onethrone.harness.campaign.planning.swarm import takes_long
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
@@ -144,31 +146,43 @@ class CampaignState:
         turns = (nth_combination(self.plan, worker, number) for number in numbers)
         return next(turn for turn in turns if turn.target not in too_long)
 
-    def next_run(self, worker: str, too_long: Collection[str] = ()) -> PendingJob:
-        """Plan a worker's next run.  The targets in `too_long`, which must not be all, lose their turns."""
+    def next_run(self, worker: str, too_long: Collection[str] = (), hurried: Collection[str] = ()) -> PendingJob:
+        """Plan a worker's next run.  The targets in `too_long`, which must not be all, lose their turns.
+
+        The `hurried` ones have no time for a scenario that lasts long.
+        """
         count = self.totals.planned + 1
         name = f"h{count:05}"
         aborted = (job for job in self.totals.aborted.values() if job.worker == worker and job.target not in too_long)
         if first := next(aborted, None):
             job = msgspec.structs.replace(first, id=name, replaces=first.id)
         else:
-            job = self._new_run(Job(name, "hosts", worker), count, too_long)
+            job = self._new_run(Job(name, "hosts", worker), count, too_long, hurried)
         self.append("plan", job=msgspec.to_builtins(job))
         return self.totals.pending[job.id]
 
-    def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
+    def _new_run(self, job: Job, count: int, too_long: Collection[str], hurried: Collection[str]) -> Job:
         """Fill in what this job runs.  It is the `count`th run."""
         plan, worker = self.plan, job.worker
         canary = self._canary(worker)
         canary = None if canary and canary.target in too_long else canary
         combination = canary or self._next_turn(worker, too_long)
-        job.target, job.servers, job.fault_set = combination
+        job.target, job.servers, job.fault_set, is_low_turn = combination
         target = plan.target(combination.target)
         job.system, job.bug = target.system_name, target.ensemble.bug
         job.seed = plan.seed + count
         if canary:
             job.canary, job.bug = True, plan.canary.bug
+        else:
+            is_wanted = is_low_turn if plan.low_thresholds is None else plan.low_thresholds
+            job.low_thresholds = is_wanted and can_lower_thresholds(plan, job)
+            job.scenarios = self._scenarios(job, in_a_hurry=job.target in hurried)
         return job
+
+    def _scenarios(self, job: Job, *, in_a_hurry: bool) -> tuple[str, ...]:
+        names = [name for name in possible_scenarios(self.plan, job) if not (in_a_hurry and takes_long(name))]
+        has_twin = any(target.twin_of == job.target for target in self.plan.targets)
+        return self.totals.swarms[job.target].choose(job, names, has_fast_twin=has_twin)
 
     def _canary(self, worker: str) -> Combination | None:
         """The combination in which to run the canary, if it is due."""
@@ -222,7 +236,7 @@ class CampaignState:
         self._plan(msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}", attempt=1))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
-        label = f"{job.target}, {job.servers} servers, fault set {job.fault_set}"
+        label = f"{job.target}, {job.servers} servers, {job.faults}"
         label = f"canary {job.bug}" if job.canary else f"{label}, bug {job.bug}" if job.bug else label
         problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
         label += f", repeats {job.repeats}" if job.repeats else ""

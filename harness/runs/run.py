@@ -206,6 +206,7 @@ class RunOutcome:
             "violations": len(self.verdict.violations),
             "counts": self.verdict.counts,
             "longest": msgspec.to_builtins(self.verdict.longest),
+            "scenarios": msgspec.to_builtins(self.verdict.scenarios),
             "untestable": msgspec.to_builtins(self.verdict.untestable),
         }
 
@@ -350,7 +351,7 @@ class _Run:
         self.progress = progress
         self.names = all_hosts(plan)
         self.still_broken: list[str] = []
-        self.impossible_faults: dict[str, str] = {}
+        self.about_draw: dict[str, Any] = {}
 
     def execute(self, fixed_schedule: Schedule | None) -> None:
         plan, folder, progress = self.plan, self.folder, self.progress
@@ -369,7 +370,8 @@ class _Run:
                 schedule, capabilities = faults.schedule, faults.capabilities
             else:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
-                self.impossible_faults = run_schedule.impossible_usual_kinds(plan, system, capabilities)
+                if fixed_schedule is None:
+                    self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
                 faults, capabilities = schedule, _needed_capabilities(capabilities, plan, schedule)
                 if left_out:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
@@ -408,7 +410,7 @@ class _Run:
         sids = {host: node.sid for host, node in ensemble.nodes.items()}
         value["ensemble"] |= service_entries(system, sids, cluster.services)
         value |= self.describe_programs(cluster, upgrades)
-        value |= {"impossible_faults": self.impossible_faults} if self.impossible_faults else {}
+        value |= self.about_draw
         if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
             value["default_faults"] = True
         first_op = recorder.note("controller", "info", "run", value)

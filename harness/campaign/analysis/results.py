@@ -22,6 +22,7 @@ from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.report.next_steps import KnownFinding
 
@@ -43,6 +44,14 @@ class CampaignResults:
     def gaps(self) -> list[untested.Gap]:
         """What no run tested, and why."""
         return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
+
+    @cached_property
+    def reached(self) -> dict[str, Coverage]:
+        """By name, the coverage of each system that has scenarios or snapshots.  Twins count together."""
+        covered: dict[str, Coverage] = {}
+        for system in self.verdict.systems:
+            covered.setdefault(system.name, Coverage()).add(self.outcomes.of(system.target).coverage)
+        return {name: each for name, each in covered.items() if each.sentence}
 
     def elections(self, system: SystemResult) -> int:
         """The number of leaderships that were established in a system's runs without a planted bug."""

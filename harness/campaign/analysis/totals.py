@@ -8,13 +8,14 @@ A lost run counts as unknown until its repeat is counted in its place.  A seed g
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
 import msgspec
 
+from onethrone.checker.scenarios import Reach
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
@@ -22,6 +23,7 @@ from onethrone.harness.campaign.jobs.coverage import add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
+from onethrone.harness.campaign.planning.swarm import Swarm
 from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
 from onethrone.harness.systems import registry
 
@@ -52,6 +54,9 @@ class RunCounts(Tally):
     """Failures that showed something new for their group and target: the first, or one with another code."""
     system: str = ""
     """Of a run on hosts, with its version."""
+    reached: list[str] = msgspec.field(default_factory=list)
+    skipped: list[str] = msgspec.field(default_factory=list)
+    """Those of its job's scenarios that the run has reached, and those for which it had no time."""
     codes: list[str] = msgspec.field(default_factory=list)
     """Of a run that confirms a fast one: the codes of its violations."""
 
@@ -277,6 +282,8 @@ class Totals:
         """Target -> the system of its latest run on hosts, with its version."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
+        self.swarms: defaultdict[str, Swarm] = defaultdict(Swarm)
+        """By target."""
         self.kinds: dict[str, list[str]] = {}
         """Target -> the kinds of fault that its runs on hosts draw from."""
         self.canary = CanaryStats()
@@ -385,6 +392,7 @@ class Totals:
             self.aborted.pop(job.replaces, None)
             if not (job.canary or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
+                self.swarms[job.target].plan(job)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
         self.largest_bytes = max(self.largest_bytes, runs.bytes)
@@ -404,6 +412,7 @@ class Totals:
         if runs.system:  # a short run may lack the version
             self.systems[job.target] = max(runs.system, self.systems.get(job.target, ""), key=len)
         self.by_target.setdefault((job.target, job.fault_set), RunCounts()).add(runs)
+        self.swarms[job.target].count(job, runs.reached, runs.skipped)
         self._count_repeats(job, runs)
         self._count_failures(job, runs, at)
         if runs.completed > runs.harness:
@@ -460,6 +469,8 @@ class Totals:
             cause = [*outcome.harness, *outcome.unknowns][0].why
             runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
+        runs.reached = [name for name in job.scenarios if outcome.coverage.scenarios.get(name, Reach()).reached]
+        runs.skipped = [name for name in job.scenarios[1:] if outcome.coverage.scenarios.get(name) == Reach()]
         runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key

@@ -2,6 +2,7 @@
 
     faults      that the hosts or the system cannot do; that no run drew; that never took effect; that the plan lacks
     promises    that cannot be judged; that no run put to the test
+    scenarios   that are impossible; that no run drew; that no try reached
     runs        sizes, fault sets and timeouts that got no run
 
 A target and its faster twin count together.  What holds for every system is said once:
@@ -15,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, scenarios
 from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
@@ -30,7 +31,7 @@ ALL = "All systems"
 TOO_SHORT = "the campaign is too short for such runs"
 _NO_RUN = "no run was completed"
 
-Subject = Literal["fault", "promise", "size", "fault set", "timeouts", "everything"]
+Subject = Literal["fault", "promise", "scenario", "size", "fault set", "timeouts", "everything"]
 
 
 class Gap(NamedTuple):
@@ -109,6 +110,7 @@ def _of_system(
     fault_sets = [plan.fault_sets[name] or default_kinds() for name in plans.fault_sets_of(plan, target)]
     planned = totals.kinds.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
+    yield from (("scenario", name, why) for name, why in scenarios.unreached(covered.scenarios).items())
     yield from (("promise", name, why) for name, why in untestable.claimable.items())
     if tested := _tested(rows, verdict):
         for name in catalog.promises_of(catalog.election_of(tested)):

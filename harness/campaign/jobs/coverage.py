@@ -33,11 +33,13 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker import account
+from onethrone.checker import account, scenarios
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.loading import load_readable
 from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.plural import plural
+from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.harness.report.changes.takeovers import takeovers_of
@@ -111,6 +113,9 @@ class Coverage(msgspec.Struct):
     """The number of leaderships, with or without an epoch."""
     lease: bool = False
     """Whether candidates competed for a lease."""
+    scenarios: dict[str, Reach] = {}
+    snapshots: Amount = 0
+    """These two come from the verdict: how often each scenario was reached, and the snapshots that were installed."""
 
     @property
     def election(self) -> ElectionKind:
@@ -126,6 +131,9 @@ class Coverage(msgspec.Struct):
         self.slowest = sorted(self.slowest + other.slowest, key=lambda s: -s.ms)[:SLOWEST]
         self.epochs += other.epochs
         self.lease |= other.lease
+        self.snapshots += other.snapshots
+        for name, reach in other.scenarios.items():
+            self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
 
     def record_election(self, ms: float, after: str, at_s: float) -> None:
         self.elections.setdefault(after, Histogram()).record(ms)
@@ -149,6 +157,12 @@ class Coverage(msgspec.Struct):
             if after != "start":
                 total.add(times)
         return total
+
+    @property
+    def sentence(self) -> str:
+        """On its scenarios and snapshots; empty if it has neither."""
+        snapshots = f"Followers installed {plural(self.snapshots, 'snapshot')}." if self.snapshots else ""
+        return f"{scenarios.describe(self.scenarios)} {snapshots}".strip()
 
     def verified(self) -> int:
         return sum(sum(targets.values()) for targets in self.faults.values())

@@ -134,6 +134,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         outcome.system = system_and_version(run)
         if has_figures:
             outcome.coverage = coverage.read_history(run)
+            outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "results.json").exists():

@@ -25,6 +25,7 @@ def markdown(results: CampaignResults) -> str:
     parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), "\n".join(table)]
     parts.append(text(f"{about} Judged by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
+    parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
     parts += [_failure(about, results.folder) for about in results.failures]
     if results.gaps:
         parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))

@@ -74,6 +74,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "failures": results.failures,
         "names": results.names,
         "known_errors": results.known_errors,
+        "reached": results.reached,
         "time_up": TIME_UP,
         "time_axis": figures.time_axis(results),
         "charted": results.totals.overall.runs > CHARTED_MIN,

@@ -130,6 +130,8 @@ def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
     return {
         "faults": covered.verified(),
         "faults_by_kind": covered.faults,
+        "scenarios": msgspec.to_builtins(covered.scenarios),
+        "snapshots": covered.snapshots,
         "without_leader": _distribution(covered.without_leader()),
         "elections": {after: _distribution(times) for after, times in covered.elections.items()},
     }

@@ -70,6 +70,8 @@ def result(results: CampaignResults) -> str:
     if lost := list(results.totals.repeats.values()):
         earlier = [f"The report has {len(lost) - SHOWN_MAX} earlier ones."] if len(lost) > SHOWN_MAX else []
         lines += ["", *(f"{repeat}." for repeat in lost[-SHOWN_MAX:]), *earlier]
+    if reached := [f"{name}: {covered.sentence}" for name, covered in results.reached.items()]:
+        lines += ["", *reached[:SHOWN_MAX]]
     if results.gaps:
         lines += ["", "Not tested:", *(f"  {gap.system}: {gap}" for gap in results.gaps)]
     if remarkable := [system for system in verdict.systems if system.counts.remarks]:

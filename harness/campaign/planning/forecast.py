@@ -147,7 +147,7 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
         system = system_of(run)
         impossible = dict.fromkeys(plan.hosts.unsupported_faults, plans.HOSTS_CANNOT)
         impossible |= run_schedule.impossible_kinds(system, run_schedule.perfect_capabilities(host_names(run), system))
-        usual = run_schedule.usual_kinds(system, plans.draws_changes(plan, target, run))
+        usual = run_schedule.usual_kinds(system, plans.can_make_spares(run))
     unsupported = plans.unsupported_faults(plan, target) | impossible
     wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     remaining = {

@@ -82,10 +82,18 @@ COMBINATIONS_MAX = 5000
 RECOVERIES_PER_RUN = 4
 """A run's default length is at least this many recovery phases, so that half of it is left for faults."""
 FaultSets = dict[str, tuple[str, ...]]
-REFUSALS: FaultSets = {"refusals": ("refuse",)}
-"""A default fault set for candidates.  Among other faults, an overlap after a silent cut would hide one after these."""
-MEMBERS: FaultSets = {"members": (*member_rounds.MEMBER_KINDS, *member_rounds.PARTNERS)}
-"""A default fault set for systems whose members can change, on hosts that are made for each run."""
+READY_MADE: FaultSets = {
+    "all": (),
+    "crashes": ("kill", "stop", "host-kill", "pause"),
+    "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
+    "time": ("clock", "pause", "kill"),
+    "refusals": ("refuse",),
+    "members": (*member_rounds.MEMBER_KINDS, "kill", "pause", "partition"),
+}
+"""The fault sets that a target may name if its plan defines none."""
+FOR_LEASES = ("all", "crashes", "network", "time", "refusals")
+"""The default fault sets of candidates, which have no scenarios.  Among other faults, an overlap after a silent cut
+would hide one after a refusal."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -237,18 +245,13 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """The first seed; each run takes the next."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
-    fault_sets: dict[str, tuple[str, ...]] = msgspec.field(
-        default_factory=lambda: {
-            "all": (),
-            "crashes": ("kill", "stop", "host-kill", "pause"),
-            "network": ("partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"),
-            "time": ("clock", "pause", "kill"),
-        }
-    )
+    fault_sets: FaultSets = msgspec.field(default_factory=lambda: {"all": ()})
     """Kinds of fault by the name of the fault set; an empty list is every kind that the hosts can do."""
     targets: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
     heal_after_s: HealAfter = 30.0
+    low_thresholds: bool | None = None
+    """Whether runs lower the thresholds that their systems state.  None: half of them do."""
     canary: Canary = Canary()
     shrink: Shrink = Shrink()
     deadlines: Deadlines = Deadlines()
@@ -461,7 +464,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
 
 
 def _has_default_fault_sets(plan: CampaignPlan) -> bool:
-    return plan.fault_sets.items() <= (CampaignPlan().fault_sets | REFUSALS | MEMBERS).items()
+    return plan.fault_sets.items() <= READY_MADE.items()
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
@@ -480,8 +483,6 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: st
     kinds = tuple(kind for kind in kinds if kind not in unsupported) or kinds  # none at all would mean every kind
     if hosts.names and _has_changes(kinds):
         run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
-    elif not kinds and draws_changes(plan, target, run):
-        run = run.with_key("hosts.spares", member_rounds.SPARES)
     return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, kinds=kinds))
 
 
@@ -489,16 +490,13 @@ def _has_changes(kinds: Collection[str]) -> bool:
     return any(kind in member_rounds.MEMBER_KINDS for kind in kinds)
 
 
-def draws_changes(plan: CampaignPlan, target: Target, run: Plan) -> bool:
-    """Whether the target's set of every kind changes members.  It does on made hosts, if another of its sets does."""
-    named = (plan.fault_sets.get(name, ()) for name in fault_sets_of(plan, target))
-    return bool(run.hosts.make) and any(map(_has_changes, named)) and _can_change_members(run)
-
-
-def _can_change_members(run: Plan | None) -> bool:
-    with suppress(UsageError):  # `checks.problems` names it
-        return run is not None and checks.has_changing_members(run, system_of(run))
-    return False
+def can_make_spares(run: Plan) -> bool:
+    """Whether this run could have hosts made for it that join as members."""
+    return (
+        bool(run.hosts.make)
+        and not registry.is_compose(run.system)
+        and checks.has_changing_members(run, system_of(run))
+    )
 
 
 def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
@@ -543,10 +541,11 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
         targets[index] = msgspec.structs.replace(target, name=name, servers=servers)
-    special = [{} if "fault_sets" in document else _special_fault_sets(plan, target) for target in targets]
-    usual = plan.fault_sets
-    plan = msgspec.structs.replace(plan, fault_sets=usual | {name: own[name] for own in special for name in own})
-    fitted = tuple(_with_useful_fault_sets(plan, each, usual | own) for each, own in zip(targets, special, strict=True))
+    offered = [plan.fault_sets if "fault_sets" in document else _default_fault_sets(target) for target in targets]
+    plan = msgspec.structs.replace(
+        plan, fault_sets=plan.fault_sets | {name: own[name] for own in offered for name in own}
+    )
+    fitted = tuple(_with_useful_fault_sets(plan, each, own) for each, own in zip(targets, offered, strict=True))
     return msgspec.structs.replace(plan, targets=fitted)
 
 
@@ -562,15 +561,10 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
     return target.servers
 
 
-def _special_fault_sets(plan: CampaignPlan, target: Target) -> FaultSets:
-    """The default fault set that a target gets for its lease, or because its members can change."""
-    if registry.is_lease(target.system):
-        return REFUSALS
-    with suppress(UsageError):  # `_wrong_workers` names it
-        are_made = all(spec_of(plan, ensemble).provisioned for ensemble in plan.hosts.ensembles)
-        can_join = are_made and not registry.is_compose(target.system) and _can_change_members(any_run(plan, target))
-        return MEMBERS if can_join or MEMBERS.keys() & target.fault_sets else {}
-    return {}
+def _default_fault_sets(target: Target) -> FaultSets:
+    """Its fault sets in a plan that defines none."""
+    names = target.fault_sets or (FOR_LEASES if registry.is_lease(target.system) else ("all",))
+    return {name: kinds for name, kinds in READY_MADE.items() if name in names}
 
 
 def system_label(system: str) -> str:

@@ -58,6 +58,7 @@ name = "campaign"             # the campaign's folder is results/<name>/<UTC tim
 seed = 0                      # the first seed; runs and searches take the next ones
 length = "8h"                 # --for overrides it
 heal_after_s = 30.0           # how long a host keeps its faults after it loses contact with its run
+# low_thresholds = false      # of snapshots and batches, if the system states any; by default, in half of the runs
 report_s = 60.0               # seconds between two versions of the report
 fail_on_reported_errors = false  # true: errors that the servers report make the campaign invalid
 
@@ -75,9 +76,7 @@ directory = "/var/lib/onethrone"
 
 [fault_sets]                  # the kinds of fault to draw (docs/faults.md)
 all = []                      # every kind that the hosts can do
-crashes = ["kill", "stop", "host-kill", "pause"]
-network = ["partition", "flap", "loss", "rate", "slow", "delay", "reorder", "corrupt"]
-time = ["clock", "pause", "kill"]
+# crashes = ["kill", "stop"]  # a set has only the scenarios that its kinds allow
 
 [[targets]]                   # a system under test; each run takes one target, one size, one fault set
 name = "plain"
@@ -107,7 +106,6 @@ max_notification_interval_ms = 1000
 # [[targets]]
 # system = "zookeeper"                                        # any other system runs on hosts only
 # limit_s = 600.0                                             # the length of its runs, in place of that in [time]
-# fault_sets = ["crashes", "network"]
 
 [time]                        # of a run on hosts
 # limit_s = 60.0              # warm-up, faults and recovery; by default 60, or what the system's bounds need

@@ -5,7 +5,8 @@ share run again. So a target's part of the runs depends on its share alone, and 
 has. Each ensemble of hosts begins with another target.
 
 In its own turns, a target goes through every combination of its fault sets and sizes before it repeats one, even if the
-campaign is killed and resumed in between.
+campaign is killed and resumed in between. Half of these runs have low thresholds, if the system states any.
+`harness.campaign.planning.swarm` chooses their scenarios.
 
 Example: `a` has share 2 and the fault sets x and y, and `b` has only x. The runs are a/x, b/x, a/y, a/x, b/x, a/y, ...
 """
@@ -21,6 +22,7 @@ class Combination(NamedTuple):
     target: str
     servers: int
     fault_set: str
+    low_thresholds: bool = False
 
 
 def targets_on(plan: CampaignPlan, worker: str) -> list[Target]:
@@ -43,11 +45,12 @@ def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination
     rounds, index = divmod(number, len(order))
     target = order[index]
     of_target = _combinations_of(plan, target, worker)
-    return of_target[(rounds * target.share + order[:index].count(target)) % len(of_target)]
+    cycles, position = divmod(rounds * target.share + order[:index].count(target), len(of_target))
+    return of_target[position]._replace(low_thresholds=(cycles + position) % 2 == 1)
 
 
 def combinations(plan: CampaignPlan, worker: str) -> list[Combination]:
-    """Every combination that runs on a worker."""
+    """Every combination that runs on a worker, at the system's own thresholds."""
     return [each for target in targets_on(plan, worker) for each in _combinations_of(plan, target, worker)]
 
 

@@ -55,7 +55,9 @@ from onethrone.nemesis.kinds.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBE
 from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.kinds.members import SAME, MemberKind
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
+from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.script import Impossible
 from onethrone.nemesis.targets import REMOVED, ClusterView
 
 OVERHEAD_S = 12.0
@@ -291,8 +293,7 @@ def choose(
     profile = system.profile()
     if fixed_schedule is None:
         _refuse_impossible_kinds(plan, capabilities, profile.candidates)
-        able = {name: {needs for needs, why in own.items() if not why} for name, own in capabilities.items()}
-        schedule, left_out = _draw(plan, system, able, ensemble)
+        schedule, left_out = _draw(plan, system, _present(capabilities), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
@@ -407,10 +408,8 @@ def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble 
 
 
 def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
-    """`capabilities` are by host.  A back end that moves the server's data is only for kinds that are asked for."""
-    if not plan.nemesis.kinds:
-        moving = {backend.name for backend in BACKENDS.values() if backend.prepare}
-        capabilities = {host: own - moving for host, own in capabilities.items()}
+    """`capabilities` are by host."""
+    capabilities = _drawn_from(plan, capabilities)
     try:
         drawn = rules_of(system).draw(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
@@ -425,6 +424,40 @@ def _draw(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ense
             remedy=Message("Allow more, or give a ", Option("schedule"), " of faults that do."),
         )
     return FilteredSchedule(schedule, _left_out(drawn, schedule))
+
+
+def _present(capabilities: Capabilities) -> dict[str, set[str]]:
+    return {host: {name for name, why in own.items() if not why} for host, own in capabilities.items()}
+
+
+def _drawn_from(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
+    """A back end that moves the server's data is only for kinds that are asked for."""
+    moving = {backend.name for backend in BACKENDS.values() if backend.prepare and not plan.nemesis.kinds}
+    return {host: own - moving for host, own in capabilities.items()}
+
+
+def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, str]:
+    """By scenario, "" if the plan's storm can draw it, or else what would make it possible.  Raises ScheduleError."""
+    present, impossible = _drawn_from(plan, _present(capabilities)), impossible_kinds(system, capabilities)
+    lacks = rules_of(system).scenarios(plan, present, run_op_value(plan, system, ensemble))
+    return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
+
+
+def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
+    if unused := [kind for kind in lack.kinds if kind not in impossible]:
+        return f"needs {unused[0]} among the kinds of fault"
+    return f"needs {lack.kinds[0]}, but {impossible[lack.kinds[0]]}" if lack.kinds else f"needs {lack}"
+
+
+def describe_draw(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, Any]:
+    """The fields of the op `run` that say what a drawn schedule could have, and what not."""
+    lacks = scenarios(plan, system, ensemble, capabilities)
+    fields = {
+        "impossible_faults": impossible_usual_kinds(plan, system, capabilities),
+        "scenarios": {name: [sign.key for sign in SCENARIOS[name].shows] for name, why in lacks.items() if not why},
+        "impossible_scenarios": {name: why for name, why in lacks.items() if why},
+    }
+    return {name: field for name, field in fields.items() if field}
 
 
 def _left_out(whole: Schedule, part: Schedule) -> str:

@@ -75,6 +75,8 @@ class Tally:
     def __init__(self, delay_s: float, fails: bool) -> None:
         self.delay_s, self.fails = delay_s, fails
         self.syncs = 0
+        self.killed = 0
+        """The syncs whose server died while they were held."""
         self._served = 0
         """The syncs that waited for all of their delay."""
         self._served_s = self._longest_s = 0.0
@@ -90,6 +92,8 @@ class Tally:
         evidence: dict[str, Any] = {"syncs": self.syncs}
         if self.delay_s and self.syncs:
             evidence["longest_ms"] = round(self._longest_s * 1000, 1)
+        if self.killed:
+            evidence["killed"] = self.killed
         if self._served:
             evidence["mean_ms"] = round(self._served_s / self._served * 1000, 1)
         return evidence
@@ -153,6 +157,8 @@ class Supervisor:
         if events & select.POLLHUP:
             for held in [held for held in self._held.values() if held.call.listener == descriptor]:
                 self._forget(held, in_full=False)
+                for fault in held.faults:
+                    fault.killed += 1
             self._poll.unregister(descriptor)
             del self._listeners[descriptor]
             os.close(descriptor)

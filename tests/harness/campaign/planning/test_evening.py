@@ -42,10 +42,10 @@ def dry_run(capsys: Capture, *words: str) -> Any:
 def test_a_system_alone_gets_the_whole_night_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
     forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
     (etcd,) = forecast["targets"]
-    assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 400, ["lab:5"], [3, 5])
+    assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd-fast: about 8 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
+    for words in ("etcd-fast: about 9 runs of 40 s on a,b,c", "servers: 3\n", "5 min in all"):
         assert words in out
     assert "and many cannot: dns, new-address\n" in out
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run")
@@ -138,13 +138,13 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     controller = Controller(tmp_path, plan, 20.0, lines.append)
     controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
     controller.run()
-    assert any(line.startswith("starting no more runs: the next one would take about 72 s") for line in lines)
+    assert any(line.startswith("starting no more runs: the next one would take about 2 min 12 s") for line in lines)
 
 
 def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
     forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m")
     assert (forecast["canary"], forecast["shrink_all_s"]) == ("half-quorum", 0)
-    assert forecast["targets"][0]["runs"] == 7
+    assert forecast["targets"][0]["runs"] == 3
 
 
 @pytest.mark.slow
@@ -173,7 +173,7 @@ def test_options_override_a_plan(capsys: Capture) -> None:
 
 
 def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
-    systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1")
+    systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1", "--time-limit", "60")
     code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
     assert code == 254
     assert err.startswith("onethrone: etcd would get no run on hosts in 3 min 20 s")

@@ -12,7 +12,6 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
-    fault_sets_of,
     hosts_of,
     load,
     run_lengths_s,
@@ -23,8 +22,6 @@ from onethrone.harness.campaign.planning.plan_template import TEMPLATE
 from onethrone.harness.campaign.planning.rotation import combinations, nth_combination
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import system_of, time_limit_s
-from onethrone.harness.runs.scheduling.run_schedule import draw, with_spares
-from onethrone.nemesis.faults import BACKENDS, KINDS
 from tests.support.paths import ROOT
 from tests.toys.claimant import ClaimantSettings
 
@@ -131,7 +128,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every target"),
         ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
         ("[hosts]\nensembles = ['lab:x']", "the number of hosts has to be"),
-        pytest.param(f"[hosts]\nensembles = {['lab:5'] * 2000}", "5000 at most", id="too many ensembles"),
+        pytest.param(f"[hosts]\nensembles = {['lab:5'] * 3000}", "5000 at most", id="too many ensembles"),
         ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "c is in two of them"),
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),
@@ -206,8 +203,9 @@ def test_a_length_of_time_has_a_unit(text: str, seconds: float) -> None:
 
 def test_targets_take_turns_by_share_however_many_combinations_they_have(tmp_path: Path) -> None:
     text = "hosts.ensembles = ['lab:5', 'lab:4']\n[[targets]]\nname = 'a'\nshare = 2\n"
+    text += "fault_sets = ['all', 'crashes', 'network', 'time']\n"
     plan = load(write(tmp_path, text + "[[targets]]\nname = 'b'\nservers = [3]\nfault_sets = ['time']\n"))
-    runs = [nth_combination(plan, "lab:5", number) for number in range(12)]
+    runs = [nth_combination(plan, "lab:5", number)._replace(low_thresholds=False) for number in range(12)]
     assert "".join(run.target for run in runs) == "aba" * 4
     assert set(runs) == set(combinations(plan, "lab:5"))
     assert len(set(runs)) == 2 * 4 + 1
@@ -220,13 +218,14 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
     assert [target.name for target in plan.targets] == ["etcd", "etcd-2", "pysyncobj-0.3.14"]
     assert plan.targets[0].fault_sets == (), "it gets them all"
-    assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 60
+    assert run_lengths_s(plan)["etcd-2"] > run_lengths_s(plan)["etcd"] == 120
     assert load(write(tmp_path, plan.to_toml())) == plan
 
 
 def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(tmp_path: Path) -> None:
-    plan = load(write(tmp_path, "targets = [{system = 'unskewed.toml'}]"))
-    assert plan.targets[0].fault_sets == ("all", "crashes", "network", "members")
+    sets = "fault_sets = { crashes = ['kill', 'pause'], time = ['clock', 'kill'] }"
+    plan = load(write(tmp_path, f"{sets}\ntargets = [{{system = 'unskewed.toml'}}]"))
+    assert plan.targets[0].fault_sets == ("crashes",)
 
 
 def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
@@ -239,7 +238,7 @@ def test_a_fault_set_loses_the_kinds_that_the_system_or_the_hosts_cannot_have(tm
 def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
     where = "network = '10.99.0.0/24'\naddresses = { a = '10.99.0.1', d = '10.99.0.4' }\nssh = 'openssh'"
     text = f"[hosts]\nensembles = ['a,b,c,d']\nssh_config = 'cfg'\n{where}\n[[targets]]\nname = 'x'\nservers = [3]\n"
-    plan = load(write(tmp_path, text))
+    plan = load(write(tmp_path, text + "fault_sets = ['crashes']"))
     run = run_plan(plan, hosts_of(plan, "a,b,c,d", 3), plan.targets[0], "crashes", 41, "h1")
     assert checks.check(run, "here") == run
     assert run.hosts.names == ("a", "b", "c")
@@ -265,10 +264,10 @@ def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
 NATS = "[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
 
 
-@pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 390), (f"time.limit_s = 400\n{NATS}", 400)])
+@pytest.mark.parametrize(("text", "length_s"), [("", 120), (NATS, 390), (f"time.limit_s = 400\n{NATS}", 400)])
 def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: Path, text: str, length_s: int) -> None:
     plan = load(write(tmp_path, text))
-    run = run_plan(plan, hosts_of(plan, "lab:5"), plan.targets[0], "crashes", 0, "run")
+    run = run_plan(plan, hosts_of(plan, "lab:5"), plan.targets[0], "all", 0, "run")
     assert time_limit_s(run, system_of(run)) == length_s
     assert list(run_lengths_s(plan).values()) == [length_s]
 
@@ -276,19 +275,6 @@ def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: 
 def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="30 s is too short"):
         load(write(tmp_path, f"time.limit_s = 30\n{NATS}"))
-
-
-@pytest.mark.parametrize(("ensemble", "changing"), [("lab:3", {"all", "members"}), ("a,b,c,d,e", set())])
-def test_a_default_night_changes_members_where_it_can_make_spares(
-    ensemble: str, changing: set[str], tmp_path: Path
-) -> None:
-    text = f'targets = [{{ system = "etcd" }}, {{ system = "onethrone" }}]\n[hosts]\nensembles = ["{ensemble}"]'
-    plan = load(write(tmp_path, text))
-    for target, expected in zip(plan.targets, (changing, set()), strict=True):
-        hosts = hosts_of(plan, ensemble, 3)
-        runs = {name: with_spares(run_plan(plan, hosts, target, name, 1, "")) for name in fault_sets_of(plan, target)}
-        drawn = {name: draw(run, system_of(run), set(BACKENDS)).schedule.faults for name, run in runs.items()}
-        assert {name for name in drawn if any(KINDS[fault.kind].changes_members for fault in drawn[name])} == expected
 
 
 def test_a_target_is_named_after_its_file_and_release_without_the_suffix(tmp_path: Path) -> None:

@@ -1,0 +1,267 @@
+"""The signs by which a scenario is reached (`checker.scenarios`).  Each is a function of one occurrence.
+
+A sign is a figure, and accuses nobody, so it takes the history's times at face value.  `nemesis.scenarios.Sign` has
+the same names.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from typing import NamedTuple
+
+from onethrone.checker import account
+from onethrone.checker.facts import clients, members, writes
+from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.intervals import Intervals, union
+from onethrone.checker.facts.leaderships import leaderships, quorum_at
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+
+LONG_CUT_NS = 26_000_000_000
+"""By now, TCP waits as long again for its next retransmission."""
+
+
+class Absence(NamedTuple):
+    """A fault kept a server `down`, `paused`, or `cut` off from every quorum.  Times are in ns."""
+
+    how: str
+    host: str
+    fault: Fault
+    since: int
+    until: int
+
+
+class Occurrence:
+    """The verified `faults` of one occurrence, and the time from its first fault to the next occurrence or phase."""
+
+    def __init__(self, table: Table, faults: list[Fault], until: int) -> None:
+        self.table, self.faults = table, faults
+        self.since, self.until = faults[0].since, until
+        self.absences = [absence for fault in faults for absence in _absences(table, fault)]
+        self.wins = self.during(_wins(table))
+
+    def during(self, ops: list[Op]) -> list[Op]:
+        """Returns those of these ops that fall into its time."""
+        return [op for op in ops if self.since <= op.time < self.until]
+
+    def role(self, host: str, time: int) -> str:
+        """Returns the role that a server had last reported; empty if it was down or booting."""
+        report = self.table.report_at(host, time)
+        return str(report.value.role) if report and report.f == "state" else ""
+
+    @property
+    def deposed(self) -> list[Absence]:
+        """The absences of leaders.  A fault that waited for a win may be dated a little before it."""
+        return [
+            one
+            for one in self.absences
+            if "LEADING" in (self.role(one.host, one.fault.since), self.role(one.host, one.since))
+        ]
+
+    @property
+    def changes(self) -> list[Op]:
+        """The `invoke` of each of its changes of members."""
+        return self.during(list(members.changes(self.table).invokes.values()))
+
+
+@derived
+def _wins(table: Table) -> list[Op]:
+    """The first report of each leadership, in the order of time."""
+    return sorted((leadership.reports[0] for leadership in leaderships(table)), key=lambda op: op.time)
+
+
+def _absences(table: Table, fault: Fault) -> Iterator[Absence]:
+    cuts: dict[str, dict[str, Intervals]] = defaultdict(dict)
+    for fact, extent in fault.effects.items():
+        if fact.kind in ("down", "paused") and fact.host in table.run.ensemble:
+            yield from (Absence(fact.kind, fact.host, fault, *span) for span in extent.recorded)
+        elif fact.kind == "drops":
+            cuts[fact.host][fact.peer] = cuts[fact.peer][fact.host] = extent.recorded
+    quorum = quorum_at(table, fault.since)
+    for host in table.run.ensemble:
+        if cuts[host] and not quorum.is_quorum(table.run.ensemble.keys() - cuts[host].keys()):
+            yield from (Absence("cut", host, fault, *span) for span in union(cuts[host].values()))
+
+
+class Sign(NamedTuple):
+    """A test of an occurrence, and the words for a try that fails it."""
+
+    is_shown: Callable[[Occurrence], bool]
+    lack: str
+
+
+SIGNS: dict[str, Sign] = {}
+
+
+def _sign(lack: str) -> Callable[[Callable[[Occurrence], bool]], Sign]:
+    return lambda test: SIGNS.setdefault(test.__name__.strip("_").replace("_", "-"), Sign(test, lack))
+
+
+# ---- elections ----
+
+
+@_sign("no other server took over from the leader")
+def _failover(at: Occurrence) -> bool:
+    return any(
+        win.process != old.host and old.fault.since < win.time < old.until for old in at.deposed for win in at.wins
+    )
+
+
+@_sign("no server restarted within an election")
+def _restart_in_election(at: Occurrence) -> bool:
+    """It was looking for a leader, or had only just found one.  Nobody led a quorum while it was down."""
+    for one in at.absences:
+        before = one.fault.since - 1
+        role = at.role(one.host, before)
+        is_fresh = any(0 <= before - win.time <= at.table.run.detection_ns for win in at.wins)
+        is_electing = role == "LOOKING" or (role and is_fresh)
+        if (
+            one.how == "down"
+            and is_electing
+            and one.until < at.until
+            and not account.led(at.table).overlapping(one.since, one.until)
+        ):
+            return True
+    return False
+
+
+@_sign("no server that had missed a leader or a write came back during an election")
+def _stale_voter(at: Occurrence) -> bool:
+    missed = [*at.wins, *at.during(writes.acknowledgements(at.table))]
+    led, soon_ns = account.led(at.table), at.table.run.detection_ns
+    returns = (one for one in at.absences if one.until < at.until and led.gaps(one.until, one.fault.until + soon_ns))
+    return any(one.since < op.time < one.until for one in returns for op in missed)
+
+
+@_sign("no election showed rival candidates or a second round")
+def _contested(at: Occurrence) -> bool:
+    """Votes of one epoch went to different servers, or a leader skipped an epoch, or a server changed its round."""
+    candidates = defaultdict(set)
+    for op in at.during(at.table.ops("state")):
+        if vote := op.value.granted:
+            candidates[vote.epoch].add(vote.to)
+    epochs = sorted({(one.epoch, one.reports[0].time) for one in leaderships(at.table) if one.epoch is not None})
+    states = (pairwise(op.value for op in at.during(own)) for own in at.table.by_host("state").values())
+    return (
+        any(len(rivals) > 1 for rivals in candidates.values())
+        or any(new > old + 1 and at.since <= time < at.until for (old, _), (new, time) in pairwise(epochs))
+        or any(
+            old.role == new.role == "LOOKING" and 0 < (old.round or 0) < (new.round or 0)
+            for own in states
+            for old, new in own
+        )
+    )
+
+
+@_sign("no fault struck between a request to step down and the next leader")
+def _handover(at: Occurrence) -> bool:
+    asked = [fault for fault in at.table.faults if fault.f == "step-down" and at.since <= fault.since < at.until]
+    return any(
+        one.host in request.value.hosts
+        and request.since < one.since
+        and not any(request.since < win.time < one.since for win in at.wins)
+        for request in asked
+        for one in at.absences
+    )
+
+
+# ---- logs ----
+
+
+@_sign("no cut-off leader was left with unacknowledged writes")
+def _tail(at: Occurrence) -> bool:
+    return any(_has_tail(at, one) for one in at.deposed)
+
+
+@_sign("no two leaders in a row were cut off with unacknowledged writes")
+def _leaders_in_a_row(at: Occurrence) -> bool:
+    return any(old.host != new.host and _has_tail(at, old) and _has_tail(at, new) for old, new in pairwise(at.deposed))
+
+
+def _has_tail(at: Occurrence, leader: Absence) -> bool:
+    """It was sent a write while it still led.  One that failed at once may never have entered its log."""
+    return leader.how == "cut" and any(
+        answer is None
+        or answer.type == "info"
+        or answer.time > leader.until
+        or at.role(leader.host, answer.time) != "LEADING"
+        for invoke, answer in writes.attempts(at.table, leader.since, leader.until)
+        if invoke.server == leader.host and at.role(leader.host, invoke.time) == "LEADING"
+        if clients.class_of(invoke.f, at.table.run) != "connect"
+    )
+
+
+@_sign("the server that had fallen behind did not become the leader")
+def _absentee_led(at: Occurrence) -> bool:
+    first = [one for one in at.absences if one.fault is at.absences[0].fault]
+    return any(win.process == one.host and win.time >= one.until for one in first for win in at.wins)
+
+
+@_sign("no server reported that it installed a snapshot; that takes low thresholds, and the event `snapshot`")
+def _snapshot(at: Occurrence) -> bool:
+    return bool(at.during(at.table.ops("snapshot")))
+
+
+# ---- disks and restarts ----
+
+
+@_sign("no sync was waiting when the power failed")
+def _held_sync(at: Occurrence) -> bool:
+    return any(fault.held_sync_at_exit(one.host) for one in at.absences if one.how == "down" for fault in at.faults)
+
+
+@_sign("every restarted server had rejoined before the next crash")
+def _recovering(at: Occurrence) -> bool:
+    crashes = [one for one in at.absences if one.how == "down"]
+    return any(
+        not at.table.when("joined", of=first.host).recorded.overlapping(first.until, second.since)
+        for first in crashes
+        for second in crashes
+        if first.until < second.since
+    )
+
+
+# ---- faults that last ----
+
+
+@_sign("no cut lasted until TCP had backed off")
+def _long_cut(at: Occurrence) -> bool:
+    return any(
+        one.how == "cut" and min(one.until, at.table.last_time) - one.since >= LONG_CUT_NS for one in at.absences
+    )
+
+
+@_sign("no fault was held for a whole bound")
+def _whole_bound(at: Occurrence) -> bool:
+    bound_ns = at.table.run.at_fast_bounds().convergence_ns
+    return any(min(fault.until, at.table.last_time) - fault.since >= bound_ns for fault in at.faults)
+
+
+# ---- names and members ----
+
+
+@_sign("no server moved, or looked up a wrong name")
+def _wrong_name(at: Occurrence) -> bool:
+    return any(fault.value.moved or any(fault.looked_up.values()) for fault in at.faults)
+
+
+@_sign("no change of members took effect")
+def _member_change(at: Occurrence) -> bool:
+    return any(op.value.change in members.changes(at.table).decided for op in at.changes)
+
+
+@_sign("no change of members was requested while another was undecided")
+def _overlapping_changes(at: Occurrence) -> bool:
+    return any(op.time - 1 in at.table.when("changing").recorded for op in at.changes[1:])
+
+
+@_sign("no change of members went to a cut-off leader")
+def _change_at_deposed(at: Occurrence) -> bool:
+    asked = {(op.value.change, op.value.via) for op in at.table.ops("reconfigure")}
+    return any(
+        (op.value.change, old.host) in asked and old.fault.since <= op.time < old.until
+        for op in at.changes
+        for old in at.deposed
+    )

@@ -1,0 +1,128 @@
+"""Which scenarios, sizes and thresholds a campaign's runs get, and what the morning says of them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.checker.scenarios import Reach
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outputs import markdown, report, terminal
+from onethrone.harness.campaign.planning.job_plan import LONG_S, plan_of, possible_scenarios
+from onethrone.harness.campaign.planning.plan import from_document, run_lengths_s
+from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.nemesis.scenarios import SCENARIOS
+from tests.support.campaign_folders import TWINS, counted_campaign, make_job
+
+
+def session(folder: Path, **keys: Any) -> closing[CampaignState]:
+    state = CampaignState(folder, from_document({"targets": [{"system": "etcd"}], **keys}), lambda _: None)
+    state.append("session", pid=1, length_s=9, kinds={})
+    return closing(state)
+
+
+def next_jobs(state: CampaignState, count: int) -> list[Job]:
+    return [state.next_run("lab:5").job for _ in range(count)]
+
+
+def test_a_short_campaign_tries_each_scenario_at_both_sizes_even_if_it_is_resumed(tmp_path: Path) -> None:
+    jobs = []
+    for _ in range(3):
+        with session(tmp_path) as state:
+            jobs += next_jobs(state, 7)
+    possible = {(name, job.servers) for job in jobs[:2] for name in possible_scenarios(state.plan, job)}
+    assert {("power-cut-in-sync", 3), ("member-change", 5)} <= possible
+    assert {(name, job.servers) for job in jobs for name in job.scenarios} >= possible
+    assert [len(job.scenarios) for job in jobs] == [0, *[SCENARIOS_PER_RUN] * 6] * 3
+    assert max(sum(SCENARIOS[name].lasts_long for name in job.scenarios) for job in jobs) == 1
+
+
+@pytest.mark.parametrize("stated", [None, True, False])
+def test_each_size_gets_low_thresholds_in_half_of_its_runs_unless_the_plan_says(
+    stated: bool | None, tmp_path: Path
+) -> None:
+    with session(tmp_path, **({} if stated is None else {"low_thresholds": stated})) as state:
+        setups = {(job.servers, bool(plan_of(state.plan, job).nemesis.low_thresholds)) for job in next_jobs(state, 4)}
+    assert setups == {(size, low) for size in (3, 5) for low in (True, False) if stated in (None, low)}
+
+
+def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
+    with session(tmp_path) as state:
+        _, job = next_jobs(state, 2)
+        state.count(job, JobOutcome(unknown=1, unknowns=[JobProblem("starved", job.seed)], lost=True))
+    run = plan_of(state.plan, state.waiting[0].job)
+    assert run.replace(name=job.id) == plan_of(state.plan, job)
+    assert set(run.nemesis.scenarios or ()) > set(job.scenarios)
+
+
+@pytest.mark.parametrize("scenario", ["failover", "member-change", "long-cut"])
+def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(scenario: str) -> None:
+    plan = from_document({"targets": [{"system": "etcd"}]})
+    run = plan_of(plan, Job("h1", "hosts", "lab:5", "etcd", 3, "all", scenarios=(scenario,)))
+    assert bool(run.hosts.spares) == (scenario == "member-change")
+    assert (run.time.limit_s == run_lengths_s(plan)["etcd"] + LONG_S) == (scenario != "failover")
+
+
+@pytest.mark.parametrize(
+    ("keys", "lacking"),
+    [
+        ({"fault_sets": {"all": ["kill"]}}, "long-cut"),
+        ({"hosts": {"unsupported_faults": ["delay"]}}, "slow-election"),
+        ({"hosts": {"ensembles": ["a,b,c,d,e"]}}, "member-change"),
+    ],
+)
+def test_no_run_gets_a_scenario_that_its_kinds_or_hosts_rule_out(keys: dict[str, Any], lacking: str) -> None:
+    plan = from_document({"targets": [{"system": "etcd"}], **keys})
+    possible = possible_scenarios(plan, Job("h1", "hosts", plan.hosts.ensembles[0], "etcd", 3, "all"))
+    assert {"failover", lacking}.intersection(possible) == {"failover"}
+
+
+def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_night_and_combinations_vary() -> None:
+    swarm, jobs = Swarm(), [make_job(number) for number in range(300)]
+    for job in jobs:
+        job.scenarios = swarm.choose(job, SCENARIOS)
+        swarm.plan(job)
+        swarm.count(job, SCENARIOS.keys() - {"snapshot"})
+    tries = Counter(name for job in jobs for name in job.scenarios)
+    assert 3 < tries["snapshot"] < tries["failover"] / 5
+    assert len({frozenset(job.scenarios) for job in jobs}) > 200
+
+
+@pytest.mark.parametrize("tried", [0, 1])
+def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_path: Path) -> None:
+    with session(tmp_path) as state:
+        _, job = next_jobs(state, 2)
+        state.count(job, JobOutcome(valid=1, coverage=Coverage(scenarios={job.scenarios[-1]: Reach(tried)})))
+    jobs = (msgspec.structs.replace(job, seed=seed) for seed in range(20))
+    firsts = {state.totals.swarms["etcd"].choose(each, job.scenarios)[0] for each in jobs}
+    assert (firsts == {job.scenarios[-1]}) != tried
+
+
+def test_the_slow_twin_begins_with_the_scenarios_that_race_with_an_event() -> None:
+    chosen = Swarm().choose(make_job(1), SCENARIOS, has_fast_twin=True)
+    assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
+
+
+def test_the_morning_adds_up_twins_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
+    fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="no load")}
+    runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
+    outcomes = ((name, JobOutcome(valid=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
+    folder = counted_campaign(tmp_path / "night", TWINS[2:], *outcomes)
+    report.write(folder)
+    morning, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
+    assert [(gap.names, gap.why) for gap in morning.gaps if gap.subject == "scenario"] == [(("snapshot",), "no load")]
+    assert [(row["scenarios"]["stale-voter"]["reached"], row["snapshots"]) for row in summary["by_system"]] == [
+        (2, 4)
+    ] * 2
+    assert morning.reached["etcd"].scenarios["stale-voter"] == Reach(6, 4)
+    for text in (terminal.result(morning), markdown.markdown(morning), (folder / "report.html").read_text()):
+        assert all(part in text for part in ("stale-voter", "8 snapshots", "no load"))
