@@ -43,6 +43,7 @@ from onethrone.nemesis.script import (
     LOAD,
     LOOKING,
     QUIET,
+    VOTED,
     Context,
     Impossible,
     Script,
@@ -57,13 +58,8 @@ WRITES_PER_S = 500
 """About how many writes a second such a burst commits."""
 BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
-REACTION_S = 0.15
-"""About how long a cut takes to follow its event on a busy machine."""
-STEP_DOWN = ("step-down",)
-TURNS_MAX = 5
-"""Maximum number of handovers in a row.  Each may block writes, and all must fit into the bound."""
-CUT_S = 0.2
-"""Seconds after which a cut is in force on busy hosts."""
+REACTION_S = 0.04
+"""About how long a fault takes to follow its event on a busy machine."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_CUT_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
@@ -182,10 +178,11 @@ def failover(script: Script) -> None:
 @scenario(Sign.RESTART_IN_ELECTION, is_race=True)
 def restart_in_election(script: Script) -> None:
     """Servers restart just after they have voted, and meet a rival that has not heard of that term."""
-    _slow_links(script, _trip(script))
+    trip = _trip(script)
+    _slow_links(script, trip)
     rivals = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(rivals), BRIEF)
-    winner = script.on(ELECTED, CUT + CRASH)
+    winner = _cut_off_winner(script, trip, 0)
     voters = script.start(_hard_crash(script), all_but(rivals, winner))
     script.stop(rivals)
     script.sleep(script.rng.uniform(BRIEF, 0.4))  # a head start, so that a rival times out first
@@ -232,7 +229,7 @@ def slow_election(script: Script) -> None:
 def late_votes(script: Script) -> None:
     """The votes for a candidate are held up until the others have elected somebody else."""
     script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
-    script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(0.17))
     script.sleep(0.3)
     old = script.start(CRASH, "leader")
     candidate = script.on(LOOKING, ("hold",), "deaf")
@@ -290,7 +287,7 @@ def leaders_in_a_row(script: Script) -> None:
     leader = script.start(CUT, "leader")
     for trips in (0, script.rng.uniform(2, 4), script.rng.uniform(3.5, 5), script.rng.uniform(4, 7)):
         load = script.maybe(LOAD, leader, writers=WRITERS)
-        successor = script.on(ELECTED, CUT, after=trips * trip)
+        successor = _cut_off_winner(script, trip, trips)
         script.stop(load, leader)
         leader = successor
     script.sleep(2)
@@ -470,6 +467,21 @@ def _cut_off_leader(script: Script) -> str:
     return side
 
 
+def _cut_off_winner(script: Script, trip: float, trips: float) -> str:
+    """Lets the next leader be heard for only so many trips of a message, and returns the reference of its cut.
+
+    A cut needs every host, and may come too late.  So the voters crash first, which their own hosts can time exactly.
+    """
+    if VOTED not in script.context.events or not (script.available(CRASH) and script.available(DELAY)):
+        return script.on(ELECTED, CUT + CRASH, after=trips * trip)
+    voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
+    script.sleep(trip, seconds=REACTION_S)
+    winner = script.start(CUT + CRASH, "elected")
+    script.sleep(BRIEF)
+    script.stop(voters)
+    return winner
+
+
 def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS) -> None:
     load = script.maybe(LOAD, targets, writers=writers)
     script.sleep(timeouts)
@@ -477,7 +489,7 @@ def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS
 
 
 def _trip(script: Script) -> float:
-    """A delay in timeouts: longer than a cut takes to follow its event, if elections can still succeed with that."""
+    """A delay in timeouts: longer than a fault takes to follow its event, if elections can still succeed with that."""
     return min(0.17, max(script.rng.uniform(0.06, 0.1), REACTION_S / script.context.detect_s))
 
 

@@ -48,7 +48,7 @@ DELAY, LOAD, QUIET = ("delay",), ("load",), ("cut-clients",)
 SUPPORTING = ("refuse", *LOAD, *QUIET)
 """The kinds that scenarios use beside the default ones.  They set the scene, and are not drawn at random."""
 
-LOOKING, ELECTED = "looking", "elected"
+LOOKING, VOTED, ELECTED = "looking", "vote granted", "elected"
 _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
 """About how many timeouts after the loss of a leader an event comes, and the target that is most likely its server."""
 

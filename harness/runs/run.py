@@ -282,7 +282,7 @@ def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         generator.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif not plan.attach.enabled:  # its times are the same whatever the hosts can do
-        run_schedule.draw(plan, system_of(plan), set(BACKENDS))
+        run_schedule.draw(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
     return schedule
 
 
