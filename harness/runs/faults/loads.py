@@ -56,7 +56,8 @@ class Loads:
         began_ns, bursts, evidence = time.monotonic_ns(), self._bursts[host], {}
         if request["do"] != "undo":
             sessions = evidence["sessions"] = self._sessions(host, request["writers"])
-            bursts[request["fault"]] = self._ready.pop(host, None) or Burst(self._workload, host)
+            ready = self._ready.pop(host, None)
+            bursts[request["fault"]] = ready or Burst(self._workload, host)
             bursts[request["fault"]].start(sessions, request.get("writes", 0), 1 / hosts)
         elif burst := bursts.pop(request["fault"], None):
             burst.stop()
