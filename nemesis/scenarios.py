@@ -54,8 +54,8 @@ from onethrone.nemesis.targets import REPORTER, SPARE
 
 WRITERS = 15
 """Number of writers in a burst of load."""
-WRITES_PER_S = 500
-"""About how many writes a second such a burst commits."""
+WRITES_PER_S, BUSY_WRITES_PER_S = 500, 100
+"""About how many writes a second such a burst commits: at best, and on a busy machine or a cold JVM."""
 BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.04
@@ -317,13 +317,13 @@ def leads_again(script: Script) -> None:
 @scenario(Sign.SNAPSHOT)
 def snapshot(script: Script) -> None:
     """A follower misses so many writes that it needs a snapshot, and then crashes or has to lead."""
-    writes = max(200, round(1.2 * script.context.snapshot_writes))
+    writes = max(100, round(1.2 * script.context.snapshot_writes) or 200)
     if writes > 20 * WRITES_PER_S:
         raise Impossible(needs="a lower threshold for snapshots")
     behind = script.start([*script.any_of("kill", "refuse"), *CRASH, *CUT], script.rng.choice(("follower", "leader")))
     script.converge()
     load = script.start(LOAD, "leader", writers=WRITERS, writes=writes)
-    script.sleep(seconds=1 + writes / WRITES_PER_S)
+    script.sleep(seconds=1 + min(writes / BUSY_WRITES_PER_S, 6 + writes / WRITES_PER_S))
     script.stop(load, behind)
     if script.available(CRASH) and script.rng.random() < 0.5:
         crash = script.on("snapshot", _hard_crash(script), of=behind, after=script.rng.choice((0, 0.01, 0.1)))

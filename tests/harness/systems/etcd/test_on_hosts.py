@@ -20,6 +20,7 @@ name = "etcd"
 seed = 5
 hosts.make = "lab:3"
 system.etcd = { heartbeat_ms = 50, election_ms = 500, config = "max-wals: 3" }
+nemesis.low_thresholds = true
 time.limit_s = 40
 """
 
@@ -55,6 +56,14 @@ def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
     assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 2
     assert len([op for op in ops if isinstance(op.process, int) and op.f == "create" and op.type == "ok"]) >= 20
     assert not [op for op in ops if op.f == "unreadable"]
+
+
+def test_it_took_the_low_thresholds(judged: dict[str, Any]) -> None:
+    """Old releases take the second one by an undocumented key, and ignore a key that they do not know."""
+    assert judged["low_thresholds"] == {"snapshot_count": 50, "snapshot_catchup_entries": 10}
+    log = Path(judged["run"], "n1", "server.log").read_text()
+    assert '"snapshot-count":50,' in log
+    assert '"snapshot-catchup-entries":10,' in log
 
 
 def test_its_status_was_polled_and_names_servers_of_the_run(ops: list[Op]) -> None:
