@@ -60,6 +60,11 @@ BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.04
 """About how long a fault takes to follow its event on a busy machine."""
+STEP_DOWN = ("step-down",)
+TURNS_MAX = 5
+"""Maximum number of handovers in a row.  Each may block writes, and all must fit into the bound."""
+CUT_S = 0.2
+"""Seconds after which a cut is in force on busy hosts."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_CUT_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
