@@ -85,7 +85,7 @@ def test_an_impossible_scenario_names_what_it_needs() -> None:
 def test_a_scenario_is_one_function(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(SCENARIOS, "restart-of-all", SCENARIOS["failover"])  # so that it is removed afterwards
 
-    @scenario(Sign.FAULTS)
+    @scenario(Sign.FAILOVER)
     def restart_of_all(script: Script) -> None:
         """All servers crash at once."""
         script.hit(CRASH, "all", 0.5)
