@@ -47,7 +47,7 @@ class Reach(msgspec.Struct, frozen=True):
     def why_not(self) -> str:
         """Why it was not reached; empty if it was."""
         if not self.tried:
-            return self.impossible or "never drawn"
+            return self.impossible or "never drawn; a long enough campaign draws each"
         lack = SIGNS[self.lacked].lack if self.lacked in SIGNS else "its faults did not take effect"
         return "" if self.reached else f"in {'1 try' if self.tried == 1 else f'{self.tried:,} tries'}, {lack}"
 

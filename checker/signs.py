@@ -186,8 +186,8 @@ def _has_tail(at: Occurrence, leader: Absence) -> bool:
         answer is None
         or answer.type == "info"
         or answer.time > leader.until
-        or at.role(leader.host, answer.time) != "LEADING"
-        for invoke, answer in writes.attempts(at.table, leader.since, leader.until)
+        or (answer.type == "fail" and at.role(leader.host, answer.time) != "LEADING")
+        for invoke, answer in writes.attempts(at.table, leader.fault.since, leader.until)
         if invoke.server == leader.host and at.role(leader.host, invoke.time) == "LEADING"
         if clients.class_of(invoke.f, at.table.run) != "connect"
     )

@@ -399,12 +399,12 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         summary.summarize(verdict.valid, results, verdict.untestable, verdict.unknown, table, verdict.limits),
-        scenarios.describe(verdict.scenarios),
         fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_damage_text,
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),
         services.describe(table.end),
+        scenarios.describe(verdict.scenarios),
     )
     verdict.notes, verdict.reported_errors = summary.notes(table, verdict.counts["unknown_f"]), errors.errors

@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker import account
+from onethrone.checker import account, scenarios
 from onethrone.checker.facts.loading import load_readable
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
@@ -368,6 +368,7 @@ def _reported_errors(verdict: Verdict) -> list[Row]:
 
 def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
     notes = [*verdict.reasons, *(f"Could not test {line}" for line in verdict.untestable.reasons), *verdict.notes]
+    notes += [scenarios.describe(verdict.scenarios)] if verdict.scenarios else []
     notes += [note for note in run.reader_notes if note not in notes]
     if not verdict.reasons and not (run.timeline.end and run.timeline.end.complete):
         notes.append("The history is incomplete: the run was killed, or it is still going on.")

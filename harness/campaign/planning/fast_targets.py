@@ -11,7 +11,7 @@ The rules:
 3.  The originals' first runs may take half of the time that those of the other targets leave.  If they need more, the
     longest are left out.
 
-Example: etcd's runs take 72 s with their labs, and those of `etcd-fast` 52 s.  So `etcd-fast` gets a share of 6.
+Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 52 s.  So `etcd-fast` gets a share of 11.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ class Tally:
             self._served_s += held_s
 
     def evidence(self) -> dict[str, Any]:
-        """The number of `syncs` that it met.  Of a delay also the `longest_ms`, and the `mean_ms` of full waits."""
+        """The number of `syncs` that it met.  Of a delay also `killed`, `longest_ms`, and full waits' `mean_ms`."""
         evidence: dict[str, Any] = {"syncs": self.syncs}
         if self.delay_s and self.syncs:
             evidence["longest_ms"] = round(self._longest_s * 1000, 1)

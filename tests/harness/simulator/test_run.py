@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.planning.plan import CampaignPlan
+from onethrone.harness.campaign.planning.plan import READY_MADE
 from onethrone.harness.results import version
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
 from onethrone.harness.simulator.run import draw_schedule, run_value, simulate
@@ -283,11 +283,8 @@ def test_background_noise_shrinks_with_a_short_tick_and_does_not_grow_with_a_lon
 @pytest.mark.parametrize("seed", [290, 10579, 12152])
 def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: int) -> None:
     """Its next try came when nothing was left to be sent again, and ended the run."""
-    plan = CampaignPlan()
     settings = SimulatorSettings(duration_s=31)
     assert (
-        simulate(
-            seed, servers=3, settings=settings, parameters=draw_parameters(seed, plan.fault_sets["network"])
-        ).broken
+        simulate(seed, servers=3, settings=settings, parameters=draw_parameters(seed, READY_MADE["network"])).broken
         == []
     )

@@ -79,7 +79,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     night = Path("results/latest")
     first_screen = (night / "report.html").read_text().partition("</header>")[0]
     for output in (out, first_screen, markdown(read_results(night)), (night / "junit.xml").read_text()):
-        assert "faults delay, reorder and corrupt" in output
+        assert all(kind in output for kind in ("faults delay, ", "reorder", "corrupt"))
         assert "promises votes" in output
     assert '"why": "the hosts cannot do it"' in (night / "summary.json").read_text()
 

@@ -113,16 +113,16 @@ def test_the_slow_twin_begins_with_the_scenarios_that_race_with_an_event() -> No
 
 
 def test_the_morning_adds_up_twins_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
-    fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="no load")}
+    fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="Load")}
     runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
     outcomes = ((name, JobOutcome(valid=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
     folder = counted_campaign(tmp_path / "night", TWINS[2:], *outcomes)
     report.write(folder)
     morning, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
-    assert [(gap.names, gap.why) for gap in morning.gaps if gap.subject == "scenario"] == [(("snapshot",), "no load")]
+    assert [(gap.names, gap.why) for gap in morning.gaps if gap.subject == "scenario"] == [(("snapshot",), "Load")]
     assert [(row["scenarios"]["stale-voter"]["reached"], row["snapshots"]) for row in summary["by_system"]] == [
         (2, 4)
     ] * 2
     assert morning.reached["etcd"].scenarios["stale-voter"] == Reach(6, 4)
     for text in (terminal.result(morning), markdown.markdown(morning), (folder / "report.html").read_text()):
-        assert all(part in text for part in ("stale-voter", "8 snapshots", "no load"))
+        assert all(part in text for part in ("stale-voter", "8 snapshots", "Load"))

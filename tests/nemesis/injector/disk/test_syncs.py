@@ -192,7 +192,8 @@ def test_a_server_can_be_killed_in_a_hang_and_starts_into_it_again(one: Ensemble
     server.pid = one.ask("n1", "undo", fault="k1")["pid"]
     server.results("up")
     server.hang("second")
-    assert one.ask("n1", "undo", fault="hang")["syncs"] == 2
+    evidence = one.ask("n1", "undo", fault="hang")
+    assert (evidence["syncs"], evidence["killed"]) == (2, 1)
     assert server.output() == ""
     one.ask("n1", "undo-all")
     assert server.results("fsync")["fsync"][0] == 0
