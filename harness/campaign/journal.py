@@ -94,6 +94,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The id of the run that this one repeats, because it was lost."""
     scenarios: tuple[str, ...] = ()
     """Those that a run draws (`harness.campaign.planning.swarm`); empty for the whole storm."""
+    has_spares: bool = False
     low_thresholds: bool = False
     attempt: int = 1
     """2 for a repeat, 3 for the repeat of that."""

@@ -62,6 +62,8 @@ class CampaignState:
         """Whether a job was counted since the last report."""
         self._highlights: dict[str, retention.Highlights] = {}
         """Of the runs on disk, so that each outcome is read once."""
+        self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
+        """By worker and combination, the `possible_scenarios`, which take long to work out."""
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
@@ -176,13 +178,17 @@ class CampaignState:
         else:
             is_wanted = is_low_turn if plan.low_thresholds is None else plan.low_thresholds
             job.low_thresholds = is_wanted and can_lower_thresholds(plan, job)
-            job.scenarios = self._scenarios(job, in_a_hurry=job.target in hurried)
+            self._choose_scenarios(job, in_a_hurry=job.target in hurried)
         return job
 
-    def _scenarios(self, job: Job, *, in_a_hurry: bool) -> tuple[str, ...]:
-        names = [name for name in possible_scenarios(self.plan, job) if not (in_a_hurry and takes_long(name))]
+    def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
+        setup = job.worker, Combination(job.target, job.servers, job.fault_set, job.low_thresholds)
+        if setup not in self._possible:
+            self._possible[setup] = possible_scenarios(self.plan, job)
+        names = [name for name in self._possible[setup] if not (in_a_hurry and takes_long(name))]
         has_twin = any(target.twin_of == job.target for target in self.plan.targets)
-        return self.totals.swarms[job.target].choose(job, names, has_fast_twin=has_twin)
+        job.scenarios = self.totals.swarms[job.target].choose(job, names, has_fast_twin=has_twin)
+        job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:
         """The combination in which to run the canary, if it is due."""

@@ -22,11 +22,11 @@ LONG_S = 25.0
 
 
 def plan_of(plan: CampaignPlan, job: Job) -> Plan:
-    """The plan of a job's run.  It has spare hosts only if one of its scenarios needs them."""
+    """The plan of a job's run."""
     run = _with_whole_storm(plan, job)
     if not job.scenarios:
         return run
-    if not set(job.scenarios).issubset(_possible(plan, run)):
+    if job.has_spares:
         run = _with_spares(run)
     if more_s := extra_s(plan, job):
         run = run.with_key("time.limit_s", time_limit_s(run, system_of(run)) + more_s)
@@ -43,9 +43,11 @@ def can_lower_thresholds(plan: CampaignPlan, job: Job) -> bool:
     return not thresholds.why_not(_with_whole_storm(plan, job))
 
 
-def possible_scenarios(plan: CampaignPlan, job: Job) -> list[str]:
-    """Those that a job can be given.  Random faults are part of every run."""
-    return [name for name in _possible(plan, _with_spares(_with_whole_storm(plan, job))) if name != random_faults.name]
+def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
+    """Those that a job can be given, and whether each needs spare hosts.  Random faults are part of every run."""
+    run = _with_whole_storm(plan, job)
+    without = _possible(plan, run)
+    return {name: name not in without for name in _possible(plan, _with_spares(run)) if name != random_faults.name}
 
 
 def _with_whole_storm(plan: CampaignPlan, job: Job) -> Plan:

@@ -64,12 +64,15 @@ def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
     assert set(run.nemesis.scenarios or ()) > set(job.scenarios)
 
 
-@pytest.mark.parametrize("scenario", ["failover", "member-change", "long-cut"])
-def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(scenario: str) -> None:
-    plan = from_document({"targets": [{"system": "etcd"}]})
-    run = plan_of(plan, Job("h1", "hosts", "lab:5", "etcd", 3, "all", scenarios=(scenario,)))
-    assert bool(run.hosts.spares) == (scenario == "member-change")
-    assert (run.time.limit_s == run_lengths_s(plan)["etcd"] + LONG_S) == (scenario != "failover")
+def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(tmp_path: Path) -> None:
+    with session(tmp_path) as state:
+        jobs = next_jobs(state, 7)
+    for job in jobs:
+        run, scenarios = plan_of(state.plan, job), [SCENARIOS[name] for name in job.scenarios]
+        changes = any("add-member" in each.introduces for each in scenarios)
+        assert bool(run.hosts.spares) == changes
+        is_longer = run.time.limit_s == run_lengths_s(state.plan)["etcd"] + LONG_S
+        assert is_longer == (changes or any(each.lasts_long for each in scenarios))
 
 
 @pytest.mark.parametrize(
