@@ -290,12 +290,13 @@ def leaders_in_a_row(script: Script) -> None:
         script.start(CRASH + CUT, several(script.minority - 1, "follower"))
     _slow_links(script, trip)
     leader = script.start(CUT, "leader")
-    for trips in (0, script.rng.uniform(2, 4), script.rng.uniform(3.5, 5), script.rng.uniform(4, 7)):
+    # A new leader needs a round trip or two to find where a log differs, and only then sends its tail.
+    for trips in (0, *(script.rng.uniform(2.5, 5) for _ in range(script.rng.randint(1, 3)))):
         load = script.maybe(LOAD, leader, writers=WRITERS)
         successor = _cut_off_winner(script, trip, trips)
         script.stop(load, leader)
         leader = successor
-    script.sleep(2)
+    script.sleep(3)
 
 
 @scenario(Sign.ABSENTEE_LED)
@@ -346,7 +347,7 @@ def power_cut_in_sync(script: Script) -> None:
     """The power fails everywhere while syncs wait, and the servers with the slow disks return first."""
     slow = script.rng.choice(("followers", "followers", "majority-with-leader"))
     disks = script.start(("disk-slow",), slow, delay_ms=script.ms(script.rng.uniform(0.2, 0.4)))
-    script.maybe(LOAD, "leader", writers=WRITERS, writes=100)
+    script.maybe(LOAD, "leader", writers=2)
     script.sleep(script.rng.uniform(0.5, 0.8))
     first = script.start(("power-cut",), disks)
     script.start(("power-cut",), all_but(disks))
@@ -454,10 +455,13 @@ def damaged_data(script: Script) -> None:
 def _make_leader(script: Script, server: str) -> None:
     """Leaves a bare majority in which only this server has the latest writes, and does not know that they committed."""
     behind = script.start(CUT + CRASH, several(script.minority, f"follower except {server}"), "split")
-    slow = _slow_links(script, script.rng.uniform(0.05, 0.1))
-    script.sleep(0.4)
+    slow = _slow_links(script, _trip(script))
+    script.sleep(0.1)
+    load = script.maybe(LOAD, "leader", writers=2)
+    script.sleep(0.5)
     script.start(CUT + CRASH, all_but(server, behind))
-    script.stop(behind)
+    script.sleep(0.1)
+    script.stop(load, behind)
     script.sleep(1.5)
     script.converge()
     script.stop(slow)

@@ -75,6 +75,7 @@ import msgspec
 from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.members import overlaps
+from onethrone.nemesis.kinds.backends import MEMBERS, STEP_DOWN
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
@@ -268,11 +269,12 @@ class NemesisScheduler:
         return any(fault.id == fault_id for fault in changes[len(running) :])
 
     def unanswered(self) -> set[str]:
-        """The faults with effects whose start or stop is under way."""
+        """The faults whose start or stop is under way, but for requests that a server may take long to obey."""
         return {
             fault_id
             for fault_id, active in self._active.items()
-            if (active.stop_pending or not active.in_force) and active.resolved.kind.effect != "-"
+            if (active.stop_pending or not active.in_force)
+            and not {STEP_DOWN, MEMBERS}.intersection(active.resolved.kind.backends)
         }
 
     def is_armed(self, fault_id: str) -> bool:
