@@ -74,8 +74,8 @@ import msgspec
 
 from onethrone.nemesis.faults import KINDS, Fault, ResolvedFault, resolve
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.kinds.members import overlaps
 from onethrone.nemesis.kinds.backends import MEMBERS, STEP_DOWN
+from onethrone.nemesis.kinds.members import overlaps
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, pick, rng_of
