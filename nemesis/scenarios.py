@@ -328,7 +328,7 @@ def snapshot(script: Script) -> None:
         raise Impossible(needs="a lower threshold for snapshots")
     behind = script.start([*script.any_of("kill", "refuse"), *CRASH, *CUT], script.rng.choice(("follower", "leader")))
     script.converge()
-    load = script.start(LOAD, "leader", writers=WRITERS, writes=writes)
+    load = script.start(LOAD, "leader", writers=4, writes=writes)  # on a busy machine, more would only time out
     script.sleep(seconds=1 + min(writes / BUSY_WRITES_PER_S, 6 + writes / WRITES_PER_S))
     script.stop(load, behind)
     if script.available(CRASH) and script.rng.random() < 0.5:

@@ -205,6 +205,8 @@ class RunOutcome:
             "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
             "counts": self.verdict.counts,
+            "snapshots": self.verdict.snapshots,
+            "low_thresholds": self.verdict.low_thresholds,
             "longest": msgspec.to_builtins(self.verdict.longest),
             "scenarios": msgspec.to_builtins(self.verdict.scenarios),
             "untestable": msgspec.to_builtins(self.verdict.untestable),
