@@ -164,7 +164,7 @@ host-packages:
 
 # What the markers browser, system, pypy, sudo, shells and containers need, in that order.
 test-packages:
-	@tools/require chromium:chromium \
+	@tools/require chromium-headless-shell:chromium-headless-shell \
 		javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server \
 		curl:curl ovsdb-tool:openvswitch-common redis-server:redis-server redis-sentinel:redis-sentinel \
 		pypy3:pypy3 strace:strace sudo:sudo zsh:zsh fish:fish \

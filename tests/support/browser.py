@@ -1,4 +1,7 @@
-"""A real Chromium, started once per module: while Playwright's loop is alive, this thread can run no other."""
+"""A real Chromium, started once per module: while Playwright's loop is alive, this thread can run no other.
+
+It is the headless shell: the whole browser builds a window for each test, which takes twice the CPU time.
+"""
 
 from __future__ import annotations
 
@@ -44,8 +47,8 @@ def globals_of(page: Page) -> list[str]:
 
 @pytest.fixture(scope="module")
 def chromium() -> Iterator[Browser]:
-    executable = shutil.which("chromium")
-    assert executable, "these tests need Debian's package chromium"
+    executable = shutil.which("chromium-headless-shell")
+    assert executable, "these tests need Debian's package chromium-headless-shell"
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=executable, args=ARGS)
         yield browser
