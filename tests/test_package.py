@@ -32,6 +32,7 @@ from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
 from tests.support.lab_runs import doubts
 from tests.support.paths import ROOT, SCHEDULES
+from tests.support.simulations import short_run
 
 pytestmark = pytest.mark.slow
 
@@ -216,13 +217,19 @@ def test_the_installed_copy_is_the_one_that_runs(user: User) -> None:
 
 
 def test_simulate_shrink_and_run_the_emitted_test(user: User) -> None:
-    assert user.run("onethrone", "simulate", "--seeds", "0:2", "--servers", "3", "--jobs", "2").startswith("Valid")
-    user.run("onethrone", "simulate", "--seed", "1", "--servers", "4", "--bug", "half-quorum", codes=(1,))
+    short = short_run(user.home)
+    Path(short[1]).chmod(0o644)
+    assert user.run("onethrone", "simulate", "--seeds", "0:2", *short, "--jobs", "2").startswith("Valid")
+    user.run("onethrone", "simulate", "--seed", "1", *short, "--bug", "forgets-epoch", codes=(1,))
     user.run("onethrone", "shrink", "results/latest", "--runs", "8", "--jobs", "2", "--out", "small")
     (test,) = user.home.glob("small/test_*.py")
-    assert "1 failed" in user.run("python", "-m", "pytest", "-q", str(test), codes=(1,))
-    test.write_text(test.read_text().replace('"half-quorum")', '"none")'))
-    assert "1 passed" in user.run("python", "-m", "pytest", "-q", str(test))
+    alone = str(test.rename(user.home / test.name))
+    shutil.rmtree(test.parent)
+    failed = user.run("python", "-m", "pytest", "-q", alone, codes=(1,))
+    assert "1 failed" in failed
+    assert "epochs" in failed
+    without_bug = "import os, pytest; os.environ['ONETHRONE_BUG'] = 'none'; pytest.main()"
+    assert "1 passed" in user.run("python", "-c", without_bug, "-q", alone)
 
 
 def test_a_campaign_is_planned(user: User) -> None:

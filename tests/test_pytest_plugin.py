@@ -367,13 +367,13 @@ HANGS = """
     ("number", "arguments", "exit_code"),
     [
         pytest.param(signal.SIGINT, [], 2, id="ctrl-c"),
-        pytest.param(signal.SIGKILL, [], -9, id="kill"),
         pytest.param(None, ["-p", "pytest_timeout", "--timeout-method=signal"], 1, id="timeout"),
     ],
 )
 def test_however_pytest_ends_the_hosts_are_healed(
     project: Project, lab: Lab, number: int | None, arguments: list[str], exit_code: int
 ) -> None:
+    """The next test kills it."""
     project.write("test_hangs.py", HANGS)
     process = project.start(*on(lab), *arguments)
     if number:

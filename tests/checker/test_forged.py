@@ -196,6 +196,7 @@ def test_a_field_of_the_run_that_is_null_is_absent(field: str, tmp_path: Path) -
     assert story.check(tmp_path).valid is True
 
 
+@pytest.mark.slow
 def test_values_far_apart_need_little_memory(tmp_path: Path) -> None:
     """A history of 4 MB once took more than a gigabyte."""
     story = led()

@@ -21,6 +21,7 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import good
+from tests.support.simulations import short_run
 from tests.support.toml_systems import load_system, refused
 
 HISTORIES = Path(__file__).parents[1] / "histories"
@@ -31,8 +32,8 @@ def json_of(*argv: str) -> Any:
 
 
 def test_options_promises_and_bugs_on_the_command_line(tmp_path: Path) -> None:
-
-    run = onethrone.simulate(seed=1, servers=3, bug="forgets-term", results=tmp_path)
+    _, schedule = short_run(tmp_path)
+    run = onethrone.simulate(seed=1, schedule=schedule, bug="forgets-term", results=tmp_path)
     quickly = ("--runs", "2", "--jobs", "1", "--out", str(tmp_path / "small"))
     shrunk = json_of("shrink", str(run.folder), "--promise", "terms", "--bug", "forgets-term", *quickly)
     assert shrunk["promise"] == "epochs"

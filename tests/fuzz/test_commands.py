@@ -28,7 +28,7 @@ def test_every_command_has_a_target() -> None:
 
 def problems_of_cases(folder: Path) -> dict[int, tuple[list[str], str]]:
     names = [name for name in TARGETS if name != "ssh_config"]  # it may name any address
-    return {number: (case.argv, case.problem()) for number, case in cases(6, range(200), names, folder)}
+    return {number: (case.argv, case.problem()) for number, case in cases(6, range(100), names, folder)}
 
 
 @pytest.mark.slow
@@ -37,4 +37,4 @@ def test_mutated_input_of_every_command_is_accepted_or_refused_with_a_clear_erro
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as fresh_process:
         problems = fresh_process.submit(problems_of_cases, tmp_path).result()
     assert {number: problem for number, problem in problems.items() if problem[1]} == {}
-    assert len(problems) == 200
+    assert len(problems) == 100

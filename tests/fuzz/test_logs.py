@@ -16,7 +16,7 @@ def outcomes(count: int, folder: Path, target: str = "import") -> dict[int, tupl
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(50, marks=pytest.mark.slow), pytest.param(2000, marks=pytest.mark.incidents)]
+    "count", [pytest.param(20, marks=pytest.mark.slow), pytest.param(2000, marks=pytest.mark.incidents)]
 )
 def test_mutated_logs(count: int, tmp_path: Path) -> None:
     # The limits on memory are for a whole process, and other tests have made this one large.

@@ -14,12 +14,13 @@ from pathlib import Path
 from onethrone.checker.verdict import check
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
+from tests.support.simulations import short_run
 
 QUICKLY = ("--jobs", "1", "--json")
 
 
 def simulated(bug: str = "forgets-epoch", code: int = 1) -> Path:
-    return onethrone("simulate", "--seed", 1, "--servers", 3, "--bug", bug, *QUICKLY).expect(code).folder
+    return onethrone("simulate", "--seed", 1, *short_run(Path()), "--bug", bug, *QUICKLY).expect(code).folder
 
 
 def shrunk() -> Path:

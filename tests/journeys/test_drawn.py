@@ -19,8 +19,7 @@ from tests.journeys.kinds import QUICKLY
 @pytest.mark.parametrize(
     ("bug", "promise"),
     [
-        ("epoch-not-above-own", "unique-leader"),
-        ("acks-before-logging", "durability"),
+        ("forgets-epoch", "epochs"),
         ("leader-silence-ignored", "convergence"),
     ],
 )
@@ -37,7 +36,7 @@ def test_a_drawn_failure_is_reported_replayed_repeated_and_shrunk(
     onethrone("replay", run).expect(0)
     again = onethrone("simulate", "--schedule", run, *QUICKLY).expect(1).folder
     assert (again / "history.jsonl").read_bytes() == (run / "history.jsonl").read_bytes()
-    small = onethrone("shrink", run, "--promise", promise, "--runs", 10, *QUICKLY).expect(0).folder
+    small = onethrone("shrink", run, "--promise", promise, "--runs", 5, *QUICKLY).expect(0).folder
     assert promise in check(small).broken
     assert Path("results/shrunk/latest").resolve() == small
     assert Path("results/latest").resolve() == again

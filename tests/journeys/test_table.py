@@ -254,7 +254,8 @@ def test_it_works(kind: str, column: str, make: Callable[[str], Run]) -> None:
 @pytest.mark.parametrize("kind", [kind for kind, column in cells("works") if column == "serve"])
 def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
     run = make(kind)
-    onethrone("report", run.path).expect(0)  # recordings have none
+    if not (run.path / "report.html").exists():  # recordings have none, until the column `report` writes it
+        onethrone("report", run.path).expect(0)
     path = run.path.with_suffix("").relative_to(run.home)
     with serving(run.home) as server:
         assert f"/r/{path}" in get(server, "/").body

@@ -91,7 +91,7 @@ def until(condition: Callable[[], Any], why: str, deadline_s: float = 200) -> An
     end = time.monotonic() + deadline_s
     while not (result := condition()):
         assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
-        time.sleep(0.02)
+        time.sleep(0.1)  # most conditions read a whole journal
     return result
 
 

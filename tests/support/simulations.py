@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from onethrone.harness.cli.commands import main
@@ -29,6 +31,12 @@ def killed_leader(*more: Fault) -> Schedule:
 
 RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", parameters=SimulationParameters())
 """The bug: a server that starts again has forgotten the epoch that it accepted.  So the kill decides."""
+
+
+def short_run(folder: Path) -> tuple[str, str]:
+    """Options for a run of `killed_leader`, which is saved in this folder.  A drawn run costs several times as much."""
+    killed_leader().save(folder / "killed-leader.json")
+    return "--schedule", str(folder / "killed-leader.json")
 
 
 def simulate(*arguments: object) -> int:

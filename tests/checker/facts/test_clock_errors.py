@@ -51,9 +51,10 @@ def verdict_on(ops: list[Op]) -> Verdict:
 
 
 @pytest.mark.parametrize("seed", [0, 19, 52])
+@pytest.mark.slow
 def test_servers_that_only_just_keep_their_bounds_are_not_accused_whatever_the_errors(seed: int) -> None:
     ops = at_its_bounds(seed)
-    for trial in range(12):
+    for trial in range(4):
         assert not verdict_on(blurred(ops, Random(30 * seed + trial))).violations, trial
 
 

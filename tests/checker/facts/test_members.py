@@ -171,6 +171,7 @@ def test_a_wiped_voter_that_was_added_can_explain_a_lost_write(is_wiped: bool, e
     assert {one.code for one in verdict.violations or verdict.unknown} == {expected}
 
 
+@pytest.mark.slow
 def test_the_work_for_undecided_changes_grows_only_linearly(tmp_path: Path) -> None:
     def calls(changes: int) -> int:
         spares = [f"s{sid}" for sid in range(4, 24)]  # a million configurations

@@ -8,6 +8,7 @@ import random
 import signal
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -157,7 +158,7 @@ def kill_at_random(words: list[str | Path], results: Path, log: Path, sessions: 
         until(lambda: len(entries(campaign, "session")) > sessions, "a session")
         done = len(entries(campaign, "begin")) + rng.randrange(4)
         until(lambda: len(entries(campaign, "begin")) >= done, "some jobs were begun")
-        until(lambda: rng.random() < 0.02, "an instant")
+        time.sleep(rng.uniform(0, 2))
         if sessions % 2:
             kill_all(children(campaign))  # as when the machine dies
     finally:

@@ -13,6 +13,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.cli.commands import main
 from onethrone.harness.report.outputs.ci_files import CiFiles
 from tests.support.paths import HISTORIES
+from tests.support.simulations import short_run
 
 GOOD, BAD = HISTORIES / "good-bounds-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 JUNIT, SUMMARY = Path("out/junit.xml"), Path("out/summary.md")
@@ -112,6 +113,6 @@ def test_the_api_writes_the_same_as_check() -> None:
 @pytest.mark.parametrize("seeds", [("--seed", "0"), ("--seeds", "0:1")])
 @pytest.mark.parametrize(("bug", "code", "outcome"), [("none", 0, "passed"), ("forgets-epoch", 1, "failure")])
 def test_simulate_reports_one_seed_or_many(seeds: tuple[str, str], bug: str, code: int, outcome: str) -> None:
-    assert onethrone("simulate", *seeds, "--bug", bug, "--jobs", 1, *FILES) == code
+    assert onethrone("simulate", *seeds, *short_run(Path()), "--bug", bug, "--jobs", 1, *FILES) == code
     assert outcomes()[VERDICT] == outcome
     assert SUMMARY.read_text().startswith("## ")

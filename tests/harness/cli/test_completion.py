@@ -109,18 +109,16 @@ def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell
 
 
 @pytest.mark.shells
-def test_zsh_completes_commands_options_bugs_kinds_systems_and_runs(zsh: Shell) -> None:
+def test_zsh_completes_commands_lists_and_runs(zsh: Shell) -> None:
+    """Every shell gets the same answers, and the test of bash tries more of them."""
     zsh.completes("onethrone simu", "onethrone simulate")
-    zsh.completes("onethrone run --sched", "onethrone run --schedule")
-    zsh.completes("onethrone run --bug half", "--bug half-quorum")
     zsh.completes("onethrone run --kinds kill,part", "--kinds kill,partition")
-    zsh.completes("onethrone run --system zoo", "--system zookeeper")
     zsh.completes("onethrone check results/n", "onethrone check results/nightly/20261127T1")
     zsh.completes("onethrone check results/s", "onethrone check results/simulated/20261127T200000Z")
 
 
 @pytest.mark.shells
-def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path) -> None:
+def test_fish_completes_commands_lists_and_runs(here: Path) -> None:
     fish = shutil.which("fish")
     assert fish, "these tests need fish; `make test-packages` installs it"
 
@@ -132,9 +130,7 @@ def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path)
         return [each.split("\t")[0] for each in result.stdout.splitlines()]
 
     assert offered("onethrone simu") == ["simulate"]
-    assert offered("onethrone run --bug half") == ["half-quorum"]
     assert offered("onethrone run --kinds kill,part") == ["kill,partition"]
-    assert offered("onethrone run --system zoo") == ["zookeeper"]
     assert "results/simulated/20261127T200000Z" in offered("onethrone check results/s")
     assert not [each for each in offered("onethrone check results/") if "results/night/" in each]
 

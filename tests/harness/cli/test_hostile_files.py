@@ -15,9 +15,9 @@ import pytest
 from onethrone.checker.history import Op, encode, read
 from onethrone.harness.common import files
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import good
 from tests.journeys.command import CommandResult, onethrone
+from tests.support.simulations import killed_leader
 
 MEMORY_BYTES = 4 << 30
 """Address space of a command; what reads /dev/zero takes more within seconds."""
@@ -91,7 +91,7 @@ def test_a_path_that_is_no_file_is_refused_with_one_sentence(
 @pytest.fixture(scope="module")
 def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
+    simulate(7, bug="forgets-epoch", schedule=killed_leader(), save_to=folder)
     return folder
 
 

@@ -12,12 +12,12 @@ import pytest
 
 from onethrone.harness.cli import commands
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.agent.agent import Agent, EventsFile
 from onethrone.node.agent.storage import Storage, StorageError
 from onethrone.node.config import Config, Member
 from onethrone.node.protocol.events import StoreSnapshot
 from onethrone.node.protocol.server import Server
+from tests.support.simulations import killed_leader
 
 DEEP = b"[" * 100_000
 NOT_UTF_8 = b'{"a": "\xff"}\n'
@@ -40,7 +40,7 @@ def refused(capsys: pytest.CaptureFixture[str], *argv: object) -> str:
 @pytest.fixture(scope="module")
 def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
+    simulate(7, bug="forgets-epoch", schedule=killed_leader(), save_to=folder)
     return folder
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -18,6 +20,7 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series.record import Outcome, outcome_of
+from onethrone.harness.systems.packages import pypi
 from tests.support.paths import HISTORIES
 from tests.support.series import run_in_this_process, starved
 from tests.support.storms import draw
@@ -103,6 +106,13 @@ def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_broke() -> None:
     assert state("held", "unknown") == "unknown"
     assert state("broken") == "untried", "how often it breaks is still to be learned"
     assert state("held", "held", version="1.0") == "bad", "it failed before"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def pip_is_asked_once() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pypi, "list_releases", functools.cache(pypi.list_releases))
+        yield
 
 
 @pytest.fixture

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from scipy import stats
 
 from onethrone.checker.history import Op
 from onethrone.harness import HarnessError, UsageError
@@ -202,6 +201,8 @@ def test_many_ties_do_not_hide_that_some_rounds_lose_their_leader_now() -> None:
 
 
 def test_large_samples_have_the_result_of_scipys_own_test() -> None:
+    from scipy import stats  # not above: every process that collects this file would spend a second on it
+
     after, before = [float(n % 23 + 2) for n in range(70)], [float(n % 19) for n in range(50)]
     assert rank_test(after, before) == pytest.approx(stats.mannwhitneyu(after, before, alternative="greater").pvalue)
     assert rank_test(before, before) > 0.5

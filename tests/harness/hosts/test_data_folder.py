@@ -76,7 +76,7 @@ def test_a_host_can_write_nowhere_else(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "sent",
-    [b"", b"no archive", gzip.compress(bytes(data_folder.ARCHIVE_MAX_BYTES + 9)), archive(member("a"))[:60]],
+    [b"", b"no archive", gzip.compress(bytes(data_folder.ARCHIVE_MAX_BYTES + 9), 1), archive(member("a"))[:60]],
     ids=["nothing", "no archive", "too large", "cut"],
 )
 def test_what_is_no_whole_archive_leaves_nothing(sent: bytes, tmp_path: Path) -> None:

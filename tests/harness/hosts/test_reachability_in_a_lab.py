@@ -152,12 +152,12 @@ def test_datagrams_are_tried_where_the_system_uses_them(lab: Lab) -> None:
     ]
 
 
-def test_a_port_that_is_taken_is_named_also_where_only_the_host_itself_uses_it(lab: Lab, tmp_path: Path) -> None:
+def test_a_port_that_is_taken_is_named_also_where_only_the_host_itself_uses_it(lab: Lab) -> None:
     listen = "import socket, time; s = socket.socket(); s.bind(('{}', {})); s.listen(); time.sleep(600)"
     for host, address, port in (("n2", "10.42.0.2", 3888), ("n3", "127.0.0.1", 2181)):
         on_host(lab, host, f'nohup python3 -c "{listen.format(address, port)}" >/dev/null 2>&1 &')
         on_host(lab, host, f"until ss -ltn | grep -q {address}:{port}; do sleep 0.05; done")
-    assert refused(lab.ssh_config, tmp_path) == [
+    assert refusal(plan_of(lab.ssh_config)) == [
         "port 2181 of n3 is in use",
         "port 3888 of n2 is in use at 10.42.0.2",
     ]

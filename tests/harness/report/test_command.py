@@ -15,10 +15,10 @@ from onethrone.harness.report import write_report
 from onethrone.harness.report.outputs.page import scripts
 from onethrone.harness.results import version
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.journeys.command import onethrone
 from tests.support.outputs import texts
 from tests.support.paths import HISTORIES
+from tests.support.simulations import killed_leader
 
 
 @pytest.fixture
@@ -92,19 +92,19 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     """Whoever is sent the file must not blame the real server for a planted bug."""
     folder = tmp_path / "20261201T180000Z"
     folder.mkdir()
-    run = simulate(1, bug="half-quorum", settings=SimulatorSettings(duration_s=31.0), save_to=folder)
+    run = simulate(1, bug="forgets-epoch", schedule=killed_leader(), save_to=folder)
     page = (folder / "report.html").read_text(encoding="utf-8")
-    assert "with the planted bug <bdi>half-quorum</bdi>" in page
+    assert "with the planted bug <bdi>forgets-epoch</bdi>" in page
     assert f"Onethrone {version.full()}" in page
     assert "<bdi>n1</bdi> <bdi>10.42.0.1</bdi>" in page
-    assert run.bug == "half-quorum"
+    assert run.bug == "forgets-epoch"
     history = (folder / "history.jsonl").read_text(encoding="utf-8")
     (folder / "history.jsonl").write_text(history.replace('"simulated":true,', "", 1), encoding="utf-8")
     write_report(folder, check(folder), folder / "report.html", "onethrone run")
     assert "2026-12-01 18:00:00 UTC" in (folder / "report.html").read_text(encoding="utf-8")
     fine = tmp_path / "fine"
     fine.mkdir()
-    simulate(1, servers=3, settings=SimulatorSettings(duration_s=31.0), save_to=fine)
+    simulate(1, schedule=killed_leader(), save_to=fine)
     assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("</header>")[0]
 
 

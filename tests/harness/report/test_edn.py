@@ -20,10 +20,12 @@ from onethrone.checker.history import Op, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.report import report
 from onethrone.harness.report.edn import edn, value
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.faults import Fault
 from tests.checker.story import good
 from tests.support.paths import TESTS
+from tests.support.simulations import killed_leader
 
 HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))
 
@@ -32,7 +34,10 @@ HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a run with journals, in which a promise was broken."""
     folder = tmp_path_factory.mktemp("run")
-    result = simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
+    schedule = killed_leader(Fault("p", "pause", 1.0, 2.0, "leader"))  # which leaves writes without an answer
+    result = simulate(
+        7, bug="forgets-epoch", schedule=schedule, parameters=SimulationParameters(client_rate=4.0), save_to=folder
+    )
     (folder / "results.json").write_text(result.verdict.to_json())
     assert result.verdict.violations
     return folder
@@ -104,6 +109,7 @@ VALUES = st.recursive(
     | st.floats(allow_nan=False, allow_infinity=False)
     | st.text(),
     lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
+    max_leaves=10,
 )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import re
@@ -21,7 +20,6 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.timeline import timed
-from tests.journeys.record import unpack
 from tests.support.lab_runs import (
     faults,
     latest_run,
@@ -122,41 +120,6 @@ def test_a_leader_that_never_steps_down_is_found(tmp_path: Path) -> None:
     assert finished.returncode == 1, finished.stdout + finished.stderr
     assert json.loads(finished.stdout)["valid"] is False
     assert "stepping-down" in check(latest_run(tmp_path)).broken
-
-
-@pytest.fixture(scope="module")
-def failing(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A recorded run with the bug half-quorum.  The README's recipe makes a new one (tests/journeys)."""
-    with contextlib.chdir(tmp_path_factory.mktemp("failing")):
-        return unpack("own-server")
-
-
-@pytest.mark.slow
-def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_test(
-    failing: Path, tmp_path: Path
-) -> None:
-    assert "evidence" in check(failing).broken
-
-    repeated = onethrone("replay", failing, "--json")
-    assert repeated.returncode == 0, repeated.stdout + repeated.stderr
-    entry = json.loads(repeated.stdout)
-    assert entry["verdict_same"] is True
-    assert entry["verdict"] is False
-
-    small = tmp_path / "small"
-    shrunk = onethrone("shrink", failing, "--promise", "evidence", "--budget", "60s", "--out", small, "--json")
-    assert shrunk.returncode == 0, shrunk.stdout + shrunk.stderr
-    entry = json.loads(shrunk.stdout)
-    assert entry["faults"] <= 6
-    assert Path(entry["test"]).is_file()
-
-
-@pytest.mark.slow
-def test_the_correct_server_breaks_nothing_when_all_are_killed(tmp_path: Path) -> None:
-    """In `tests/harness/systems/test_mixed_on_hosts.py`, this schedule shows a planted bug."""
-    finished = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "kill-all.json", "--results", tmp_path)
-    assert finished.returncode in (0, 2), finished.stdout + finished.stderr  # so short a run need not prove anything
-    assert not check(latest_run(tmp_path)).violations
 
 
 # ---- the controller dies -------------------------------------------------------------------------------------------

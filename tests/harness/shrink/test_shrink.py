@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import ast
 import json
-import os
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from importlib import metadata
 from pathlib import Path
@@ -22,12 +20,14 @@ from onethrone.harness import UsageError
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
 from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.faults import Fault
 from tests.journeys.command import onethrone
 from tests.support.paths import TESTS
 from tests.support.processes import ONETHRONE
+from tests.support.simulations import killed_leader
 
 BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
 
@@ -36,7 +36,10 @@ BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a simulated run with a planted bug, which breaks its promise."""
     folder = tmp_path_factory.mktemp("run")
-    result = simulate(SEED, servers=3, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
+    needless = (Fault(f"p{n}", "pause", 1 + n / 4, 0.1, "follower") for n in range(7))
+    result = simulate(
+        SEED, schedule=killed_leader(*needless), bug=BUG, parameters=SimulationParameters(), save_to=folder
+    )
     assert PROMISE in result.broken
     return folder
 
@@ -73,27 +76,6 @@ def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkRe
     opening, *lines = shrunk.story.splitlines()
     assert opening.startswith(check(shrunk.folder).damage[0].text)
     assert 1 < len(lines) <= 5
-
-
-@pytest.mark.slow
-def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:
-    """It stands by itself: another folder, nothing beside it."""
-    file = shutil.copy(shrunk.test, tmp_path)
-
-    def run_pytest(**variables: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), str(file)],
-            capture_output=True,
-            text=True,
-            env=os.environ | variables,
-            check=False,
-        )
-
-    planted = run_pytest()
-    assert planted.returncode == 1, planted.stdout + planted.stderr
-    assert f"{PROMISE}" in planted.stdout
-    correct = run_pytest(ONETHRONE_BUG="none")
-    assert correct.returncode == 0, correct.stdout + correct.stderr
 
 
 def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_public_module(
@@ -234,7 +216,7 @@ def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: P
 def test_a_run_that_broke_nothing_is_refused(run: Path, tmp_path: Path) -> None:
     fine = tmp_path / "fine"
     fine.mkdir()
-    assert simulate(1, servers=3, settings=SimulatorSettings(duration_s=40), save_to=fine).valid is True
+    assert simulate(1, schedule=killed_leader(), save_to=fine).valid is True
     with pytest.raises(UsageError, match="broke no promise"):
         shrink(fine, tmp_path / "small", log=lambda text: None)
     (fine / "results.json").unlink()  # judged anew

@@ -27,7 +27,7 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE
-from tests.support.simulations import simulate
+from tests.support.simulations import short_run, simulate
 
 WITHOUT_ROOM = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096)); "
 DEADLINE_S = 120.0
@@ -53,11 +53,11 @@ def test_a_cluster_in_which_only_one_server_can_lead_is_not_valid(
 def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_repeats_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert simulate("--seed", 7, "--results", tmp_path) == 0
+    assert simulate("--seed", 7, "--servers", 3, "--results", tmp_path) == 0
     output = capsys.readouterr().out.splitlines()
     first = (tmp_path / "latest").resolve()
     assert (first / "report.html").is_file()
-    assert output[-1] == "again: onethrone simulate --seed 7 --servers 5"
+    assert output[-1] == "again: onethrone simulate --seed 7 --servers 3"
     repeated = shlex.split(output[-1].removeprefix("again: onethrone simulate "))
     assert simulate(*repeated, "--results", tmp_path, "--json") == 0
     second = Path(json.loads(capsys.readouterr().out)["run"])
@@ -72,7 +72,7 @@ def test_one_seed_saves_its_folder_valid_or_not_and_ends_with_the_command_that_r
 def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    argv = ("--seeds", "0:2", "--servers", 3, "--jobs", 1, "--results", tmp_path, "--quiet")
+    argv = ("--seeds", "0:2", *short_run(tmp_path), "--jobs", 1, "--results", tmp_path, "--quiet")
     assert simulate(*argv) == 0
     assert capsys.readouterr().out.startswith("Valid: 2 seeds")
     assert not list(tmp_path.rglob("history.jsonl"))
@@ -93,13 +93,13 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
 def test_the_same_faults_with_many_seeds_show_how_often_the_promise_breaks_again_with_an_interval(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert simulate("--seed", 5, "--bug", "half-quorum", "--results", tmp_path) == 1
+    assert simulate("--seed", 5, *short_run(tmp_path), "--bug", "forgets-epoch", "--results", tmp_path) == 1
     run = (tmp_path / "latest").resolve()
     capsys.readouterr()
     code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
-    broke = re.search(r"evidence broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", output)
+    broke = re.search(r"epochs broke in (\d) of 3 runs: ([\d.]+) % \(95 % interval ([\d.]+) to ([\d.]+) %\)", output)
     assert broke is not None
     hits, share, low, high = (float(group) for group in broke.groups())
     assert hits > 0
@@ -136,7 +136,7 @@ def test_the_commands_that_repeat_name_the_run_that_latest_was_when_the_command_
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert simulate("--seed", 0, "--servers", 3, "--bug", "forgets-epoch") == 1
+    assert simulate("--seed", 0, *short_run(tmp_path), "--bug", "forgets-epoch") == 1
     run = Path("results/latest").resolve().relative_to(tmp_path)
     with pytest.raises(SystemExit):
         main(["report", "results/latest"])
@@ -202,14 +202,14 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
     def without_room(*argv: str) -> subprocess.CompletedProcess[str]:
         onethrone = [sys.executable, "-c", WITHOUT_ROOM + "from onethrone.harness.cli import main; main()"]
         return subprocess.run(
-            [*onethrone, "simulate", *argv, "--results", str(tmp_path)],
+            [*onethrone, "simulate", *argv, *short_run(tmp_path), "--results", str(tmp_path)],
             capture_output=True, text=True, timeout=DEADLINE_S, check=False,
         )  # fmt: skip
 
-    one = without_room("--seed", "7", "--servers", "3")
+    one = without_room("--seed", "7")
     assert one.returncode == 255
     assert re.search("the run cannot be saved: (File too large|journal: short write)", one.stderr), one.stderr
-    many = without_room("--seeds", "5:7", "--bug", "half-quorum", "--jobs", "1", "--quiet")
+    many = without_room("--seeds", "5:7", "--bug", "forgets-epoch", "--jobs", "1", "--quiet")
     assert many.returncode == 1
     assert many.stdout.startswith("Invalid: ")
     assert "could not be saved" in many.stdout

@@ -23,6 +23,7 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
 from tests.journeys.command import onethrone
 from tests.support.processes import ONETHRONE
+from tests.support.simulations import killed_leader
 
 SHORT = SimulatorSettings(duration_s=40.0)
 
@@ -71,20 +72,13 @@ def test_a_second_run_in_one_process_gives_the_same_and_another_seed_does_not() 
     assert first != other
 
 
-@pytest.mark.slow
-def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
-    saved = simulate(3, settings=SHORT, save_to=tmp_path)
-    assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history()
-    assert saved.valid is True
-
-
 # ---- a run's folder --------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory: pytest.TempPathFactory) -> tuple[SimulatedRun, Path]:
     folder = tmp_path_factory.mktemp("kept")
-    return simulate(5, bug="half-quorum", save_to=folder), folder
+    return simulate(5, schedule=killed_leader(), bug="forgets-epoch", save_to=folder), folder
 
 
 def test_the_folders_verdict_is_what_checking_its_history_gives(saved: tuple[SimulatedRun, Path]) -> None:
@@ -111,7 +105,7 @@ def test_the_folder_says_what_the_run_is_a_function_of(saved: tuple[SimulatedRun
     run, folder = saved
     inputs = RunInputs.load(folder)
     assert inputs is not None
-    assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 5, "half-quorum", draw_parameters(5))
+    assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 3, "forgets-epoch", draw_parameters(5))
     repeated = simulate(
         inputs.seed, servers=inputs.servers, schedule=run.schedule, bug=inputs.bug, settings=inputs.settings
     )

@@ -14,7 +14,6 @@ from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.cli import options
 from onethrone.harness.simulator import sweep
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.sweep import (
     BATCH,
     Batch,
@@ -27,8 +26,9 @@ from onethrone.harness.simulator.sweep import (
 )
 from tests.support.addresses import network
 from tests.support.dask_cluster import Cluster
+from tests.support.simulations import killed_leader
 
-SPEC = SweepSpec(3, settings=SimulatorSettings(duration_s=31.0))
+SPEC = SweepSpec(3, killed_leader())
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def test_a_worker_that_is_killed_in_mid_campaign_costs_no_seed_and_none_is_count
     assert tally.canary_found > 0
 
 
-KILLER = 5
+KILLER = 2
 
 
 def kills_its_worker(batch: Batch) -> BatchResult:
@@ -83,9 +83,11 @@ def test_a_seed_that_always_kills_its_worker_is_found_and_unknown_and_all_others
     counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sweep, "run_batch", kills_its_worker)
-    tally = Sweep(SPEC._replace(bug="half-quorum"), range(1 + BATCH), jobs=1).run()
-    assert counted == Counter(range(1 + BATCH))
-    assert tally.counts == {True: BATCH, "unknown": 1}
+    monkeypatch.setattr(sweep, "BATCH", 2)  # each halving and each try starts a new process
+    monkeypatch.setattr(sweep, "TRIES", 1)
+    tally = Sweep(SPEC._replace(bug="half-quorum"), range(3), jobs=1).run()
+    assert counted == Counter(range(3))
+    assert tally.counts == {True: 2, "unknown": 1}
     assert [result.seed for result in tally.failing] == [KILLER]
     assert "worker died" in tally.failing[0].summary
     assert tally.valid == "unknown"
@@ -106,13 +108,12 @@ def quick(batch: Batch) -> BatchResult:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("batches", [101, 102])
 def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
-    batches: int, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
+    counted: Counter[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A pool that replaces its processes after 100 batches never came to an end here."""
     monkeypatch.setattr(sweep, "run_batch", quick)
-    count = 1 + (batches - 1) * BATCH
+    count = 1 + 101 * BATCH
     Sweep(SPEC._replace(bug="half-quorum"), range(count), jobs=1).run()
     assert counted == Counter(range(count))
 

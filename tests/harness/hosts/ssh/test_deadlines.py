@@ -18,12 +18,21 @@ from onethrone.harness import ConnectionLost, DeadlinePassed
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import Deadline
 from onethrone.harness.hosts.ssh.process import RemoteProcess
-from onethrone.harness.hosts.ssh.remote import GRACE_S, Remote
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.support.deadlines import DEADLINE_S, SLACK_S, returns_within, runs, stopped, wait_until
 from tests.support.paths import ROOT
 from tests.support.sshd import Sshd
 
 pytestmark = pytest.mark.slow
+
+
+GRACE_S = 0.5
+
+
+@pytest.fixture(autouse=True)
+def short_grace(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stopped sshd says nothing, however long we wait."""
+    monkeypatch.setattr("onethrone.harness.hosts.ssh.remote.GRACE_S", GRACE_S)
 
 
 def send_much(process: RemoteProcess) -> None:

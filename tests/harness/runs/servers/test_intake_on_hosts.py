@@ -165,9 +165,8 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
 
 
 @SHORT_FINAL_READS
-@pytest.mark.parametrize("periods", [1.5, 3.5])
-def test_a_controller_that_stood_still_until_the_hosts_healed_knows_nothing(run: Run, periods: float) -> None:
-    run.stand_still(periods * HEAL_AFTER_S)
+def test_a_controller_that_stood_still_until_the_injectors_exited_knows_nothing(run: Run) -> None:
+    run.stand_still(3.5 * HEAL_AFTER_S)
     verdict, output = run.end()
     accuses_nobody(verdict)
     assert re.search("undid every fault|it is lost", output), output
@@ -180,8 +179,9 @@ def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Ru
         run.kill_injector(host)
     time.sleep(1.5 * HEAL_AFTER_S)
     run.process.send_signal(signal.SIGCONT)
-    verdict, _ = run.end()
+    verdict, output = run.end()
     accuses_nobody(verdict)
+    assert re.search("n3: .*(undid every fault|it is lost)", output), output
 
 
 def test_a_host_whose_injector_and_watchdog_were_killed_is_lost_at_once_and_its_server_is_ended(run: Run) -> None:
