@@ -91,3 +91,16 @@ def describe(scenarios: Mapping[str, Reach]) -> str:
     reached = [f"{name} ({reach.reached:,})" for name, reach in scenarios.items() if reach.reached]
     names = f": {join_with_and(reached)}" if reached else ""
     return f"Reached {len(reached)} of {plural(len(scenarios), 'scenario')}{names}." if scenarios else ""
+
+
+def describe_briefly(scenarios: Mapping[str, Reach]) -> str:
+    """Returns their number, for a verdict.  It names only a missing long cut, which no other fault can stand in for.
+
+    >>> describe_briefly({"stale-voter": Reach(3, 2), "long-cut": Reach()})
+    'Reached 1 of 2 scenarios; no long cut was tested.'
+    """
+    missed = unreached(scenarios)
+    caveat = "; no long cut was tested" if "long-cut" in missed else ""
+    return (
+        f"Reached {len(scenarios) - len(missed)} of {plural(len(scenarios), 'scenario')}{caveat}." if scenarios else ""
+    )

@@ -105,12 +105,12 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """The names in one sentence; empty if there are none.
+        """The names of the faults and promises in one sentence; empty if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
         'Could not be tested: the fault delay; the promises votes and stored.'
         """
-        lists = "; ".join(filter(None, (_named(noun, names) for noun, names in self._by_noun.items())))
+        lists = "; ".join(filter(None, (_named("fault", self.faults), _named("promise", self.claimable))))
         return lists and f"Could not be tested: {lists}."
 
     @property

@@ -405,6 +405,6 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),
         services.describe(table.end),
-        scenarios.describe(verdict.scenarios),
+        scenarios.describe_briefly(verdict.scenarios),
     )
     verdict.notes, verdict.reported_errors = summary.notes(table, verdict.counts["unknown_f"]), errors.errors

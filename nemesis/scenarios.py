@@ -56,6 +56,8 @@ WRITERS = 15
 """Number of writers in a burst of load."""
 WRITES_PER_S, BUSY_WRITES_PER_S = 500, 100
 """About how many writes a second such a burst commits: at best, and on a busy machine or a cold JVM."""
+TAIL = 45
+"""Number of writes in an uncommitted tail."""
 BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.04
@@ -290,11 +292,11 @@ def leaders_in_a_row(script: Script) -> None:
         script.start(CRASH + CUT, several(script.minority - 1, "follower"))
     _slow_links(script, trip)
     leader = script.start(CUT, "leader")
+    script.maybe(LOAD, leader, writers=WRITERS, writes=TAIL)
     # A new leader needs a round trip or two to find where a log differs, and only then sends its tail.
     for trips in (0, *(script.rng.uniform(2.5, 5) for _ in range(script.rng.randint(1, 3)))):
-        load = script.maybe(LOAD, leader, writers=WRITERS)
         successor = _cut_off_winner(script, trip, trips)
-        script.stop(load, leader)
+        script.stop(leader)
         leader = successor
     script.sleep(3)
 
@@ -481,12 +483,14 @@ def _cut_off_winner(script: Script, trip: float, trips: float) -> str:
 
     A cut needs every host, and may come too late.  So the voters crash first, which their own hosts can time exactly.
     """
-    if VOTED not in script.context.events or not (script.available(CRASH) and script.available(DELAY)):
-        return script.on(ELECTED, CUT + CRASH, after=trips * trip)
-    voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
-    script.sleep(trip, seconds=REACTION_S)
-    winner = script.start(CUT + CRASH, "elected")
-    script.sleep(BRIEF)
+    if VOTED in script.context.events and script.available(CRASH) and script.available(DELAY):
+        voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
+        script.sleep(0 if trips else trip)  # until the winner has reported
+        winner = script.start(CUT + CRASH, "elected")
+    else:
+        voters, winner = "", script.on(ELECTED, CUT + CRASH, after=trips * trip)
+    script.maybe(LOAD, winner, writers=WRITERS, writes=TAIL)
+    script.sleep(BRIEF if voters else 0)
     script.stop(voters)
     return winner
 

@@ -167,18 +167,24 @@ def _failures(table: Table, since: int, until: int) -> list[Failure]:
     for invoke, answer in (attempt for attempt in writes.attempts(table, since, until) if not attempt.is_ok):
         took_ns = max(0, answer.time - invoke.time) if answer else timeout_ns
         op, end = answer or invoke, invoke.time + min(took_ns, timeout_ns)
-        had_to_succeed = all(must_serve(table, op.server, time) for time in (invoke.time, min(end, until - 1)))
+        had_to_succeed = must_serve(table, op.server, invoke.time) and must_serve(
+            table, op.server, min(end, until - 1), has_led=True
+        )
         failures.append(Failure(invoke.time, end, op, had_to_succeed and took_ns <= 2 * timeout_ns))
     return failures
 
 
-def must_serve(table: Table, server: str | None, time: int) -> bool:
-    """Whether a write through this server has to succeed at this time, in ns.  None means any voter."""
+def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = False) -> bool:
+    """Whether a write through this server has to succeed at this time, in ns.  None means any voter.
+
+    `has_led`: it was the leader when the write came.  Losing the lead within a healthy majority is no excuse.
+    """
     majority = certain_majority(table).at(time)
     if majority is None or time in table.when("no-clients", of=server).may:
         return False
     servers = majority.hosts
-    if table.run.leader_reads:  # a gray leader outside the majority counts, if no member leads
+    if table.run.leader_reads and not (has_led and server in servers):
+        # A gray leader outside the majority counts, if no member leads.
         followed = frozenset(leader for leader, hosts in parties(table, "recorded").at(time) if hosts & servers)
         servers = followed & servers or followed
     now = conditions(table, "sure").at(time)

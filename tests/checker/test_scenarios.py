@@ -166,4 +166,4 @@ def test_a_scenario_that_was_impossible_or_not_drawn_is_among_what_was_not_teste
     verdict = led_by_n1(impossible_scenarios={"long-cut": "it needs a partition"}).check(tmp_path)
     assert list(verdict.untestable.scenarios) == ["it", "long-cut"]
     assert verdict.untestable.scenarios["long-cut"] == "it needs a partition"
-    assert "long-cut" in verdict.summary
+    assert "long cut" in verdict.summary

@@ -143,6 +143,16 @@ def test_where_followers_may_refuse_only_tries_at_the_leader_convict(server: str
     assert outcome(refusing(server, leader_reads=True), tmp_path)[0] == status
 
 
+@pytest.mark.parametrize(("server", "status"), [("n1", "unknown"), ("n3", "invalid")])
+def test_a_leader_that_keeps_falling_before_it_answers_is_convicted(server: str, status: str, tmp_path: Path) -> None:
+    story = refuse(serving((10, 20), leader_reads=True), range(11, 20, 2), server, took_s=0.55)
+    for at in range(11, 20, 2):
+        for host in story.hosts:
+            story.state(host, "LOOKING", at=at + 0.5)
+        story.elect("n3", epoch=at, at=at + 0.6)
+    assert outcome(story, tmp_path)[0] == status
+
+
 @pytest.mark.parametrize(
     ("server", "successor", "status"), [("n3", None, "invalid"), ("n1", None, "unknown"), ("n3", "n2", "unknown")]
 )
