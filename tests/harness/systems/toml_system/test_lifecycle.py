@@ -163,19 +163,22 @@ def test_a_disk_that_cannot_be_read_is_an_error_and_no_state(create: Create) -> 
 
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_a_file_has_only_the_capabilities_that_it_has_keys_for(create: Create, has_keys: bool) -> None:
-    keys = "step_down = 'resign'\ndata_dir = 'db'\nevents.elected = 'I lead'"
+    keys = "step_down = 'resign'\ndata_dir = 'db'\nevents.looking = 'I run'"
     system = create(LEADS + keys * has_keys).system
     reasons = run_schedule.usable_capabilities({"n1": {"mount": ""}}, system)["n1"]
     assert (not reasons["mount"], not reasons["step-down"]) == (has_keys, has_keys)
     assert system.server("n1").init is None
     plan = Plan(seed=1, hosts=HostsPlan(names=ALL))
     faults = run_schedule.draw(plan, system, set()).schedule.faults
-    assert {fault.when.event for fault in faults if fault.when} == ({"elected"} if has_keys else set())
+    events = set(system.server("n1").events)
+    assert events == {"elected", "vote granted"} | ({"looking"} if has_keys else set())  # two follow from its patterns
+    assert set() < {fault.when.event for fault in faults if fault.when} <= events
 
 
 def test_an_event_is_a_text_a_line_or_several_lines(create: Create) -> None:
     system = create(LEADS + "[events]\na = 'I am {host}'\nb = ['x', 'y']\n'c d' = [['x'], ['y']]").system
-    assert system.server("n2").events == {"a": [["I am n2"]], "b": [["x", "y"]], "c d": [["x"], ["y"]]}
+    events = {name: system.server("n2").events[name] for name in ("a", "b", "c d")}
+    assert events == {"a": [["I am n2"]], "b": [["x", "y"]], "c d": [["x"], ["y"]]}
 
 
 @pytest.mark.parametrize(
