@@ -279,7 +279,7 @@ def dirty(table: Table) -> set[int]:
 
 
 def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
-    """Yields the `ok` of each `repeats`, with the written values that a final read listed twice.  Raises InvalidValue."""
+    """Yields the `ok` of each `repeats`, with the values that a final read listed twice.  Raises InvalidValue."""
     for read in (op for op in clients.by_name(table).get("repeats", ()) if op.type == "ok" and op.server):
         try:
             repeated = msgspec.convert(read.value, set[int])

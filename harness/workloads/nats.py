@@ -25,8 +25,8 @@ from onethrone.harness.workloads.nats_session import USER, NatsError, NatsSessio
 
 NOT_FOUND = 10037
 """The code for: the stream has no such message."""
-WRONG_SEQUENCE = 10071
-"""The code for: the subject's last message is not the expected one."""
+WRONG_SEQUENCE = (10071, 10164)
+"""The codes for: the subject's last message is not the expected one, or another is on its way."""
 
 
 class NatsClients:
@@ -72,7 +72,7 @@ class NatsRegisters(ClientSession):
         def swap(data: bytes, sequence: int, deadline_s: float) -> bool:
             header = f"Nats-Expected-Last-Subject-Sequence: {sequence}"
             response = self._request(subject, {"list": data.decode()}, deadline_s, header)
-            if response.get("error", {}).get("err_code") == WRONG_SEQUENCE:
+            if response.get("error", {}).get("err_code") in WRONG_SEQUENCE:
                 return False
             self._check_acknowledged(response)
             return True
