@@ -35,10 +35,13 @@ def two_orders(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         group.leadership_at(call.last.time, call.server) or group.leadership_at(call.last.time)
         for call in (first, last)
     )
+    moment = first.ops[0].time, violation.time
+    is_race = first.value and last.value and last.since <= first.until
+    if old is new and is_race and violation.code == "forked-list":
+        return Diagnosis("Two concurrent appends both built on the same list", _lines(proof), moment, inferred=True)
     if old is None or new is None or old is new:
         return _around(group, violation, proof, "The servers did not apply the appends atomically and in one order")
     why = f"{new.host} acted as {group.words.leader} without an append that clients had seen while {old.host} led"
-    moment = first.ops[0].time, violation.time
     context = [elected_line(group, new), fault_line(group.kept_apart(old.host, new.host, *moment))]
     return Diagnosis(why, [*_lines(proof), *context], moment, inferred=True)
 
