@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from onethrone.checker.facts.lists import Call
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
+from onethrone.harness.common.leaders import Leadership
 from onethrone.harness.report.causes import reads, surroundings
 from onethrone.harness.report.causes.lines import Diagnosis, StoryLine, elected_line, fault_line
 from onethrone.harness.report.causes.record import Group
@@ -31,10 +33,7 @@ def stale_list(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
 def two_orders(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     """A fork, or an append that overtook another."""
     first, *_, last = calls_of(proof)
-    old, new = (
-        group.leadership_at(call.last.time, call.server) or group.leadership_at(call.last.time)
-        for call in (first, last)
-    )
+    old, new = _leadership(group, first), _leadership(group, last)
     moment = first.ops[0].time, violation.time
     is_race = first.value and last.value and last.since <= first.until
     if old is new and is_race and violation.code == "forked-list":
@@ -64,6 +63,12 @@ def phantom(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     if any(op.type == "fail" for op in proof):
         return _around(group, violation, proof, "The client took an error for definite, but the append was applied")
     return _around(group, violation, proof, "The list is corrupt, or was mixed up with another")
+
+
+def _leadership(group: Group, call: Call) -> Leadership | None:
+    """The one under which a call was answered: that of its own server, if that still believed that it led."""
+    state = group.state_at(call.server, call.last.time)
+    return group.leadership_at(call.last.time, call.server if state and state.role == "LEADING" else None)
 
 
 def _around(group: Group, violation: Violation, proof: list[Op], why: str) -> Diagnosis:

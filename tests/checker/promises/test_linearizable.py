@@ -57,7 +57,7 @@ def test_each_anomaly_has_a_proof_a_story_and_a_picture(calls: Any, code: str, m
     assert [text for row in picture.rows for text, is_marked in row.cells or () if is_marked] == marked
 
 
-@pytest.mark.parametrize(("server", "at", "faults"), [("n3", 2.1, ["f1"]), ("n1", 3.095, [])])
+@pytest.mark.parametrize(("server", "at", "faults"), [("n3", 2.1, ["f1"]), ("n3", 3.095, [])])
 def test_the_report_of_a_fork_blames_no_fault_for_a_race(server: str, at: float, faults: Any, tmp_path: Path) -> None:
     story = with_calls()
     story.append(1, [1], server, at)
