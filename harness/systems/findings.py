@@ -8,7 +8,7 @@ With a lease, the bug is in a library of the candidates.  Nearly every such bug 
 says which fault came before it, and when the old candidate stopped.
 
 >>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
-[('0.3.16',), ('0.3.8',)]
+[('0.3.16',), ('0.3.8',), ()]
 """
 
 from __future__ import annotations
@@ -109,6 +109,27 @@ def _counts_itself(verdict: Verdict, timeline: Timeline) -> bool:
     """A server has joined, and a majority has not elected a leader."""
     voters = timeline.voters_at(timeline.now)
     return "convergence" in verdict.broken and not set(voters) <= set(timeline.voters_at(0))
+
+
+def _removes_two_at_once(verdict: Verdict, timeline: Timeline) -> bool:
+    removals = (change for change in timeline.roster.changes.values() if change.step.action == "remove")
+    return "lost-write" in _codes(verdict) and any(
+        first.decided is None or second.requested < first.decided for first, second in pairwise(removals)
+    )
+
+
+def _leads_after_stuck_handover(verdict: Verdict, timeline: Timeline) -> bool:
+    """A leader took no writes, and had been asked twice to step down in one of its earlier terms."""
+    requests = [fault for fault in timeline.faults.values() if fault.kind == "step-down"]
+    return any(
+        sum(old.host in fault.hosts and old.since <= fault.since <= (old.until or 0) for fault in requests) > 1
+        for outage in verdict.violations
+        if outage.code == "not-serving"
+        for new in timeline.leaderships
+        if new.since <= outage.time <= (new.until or timeline.now)
+        for old in timeline.leaderships
+        if old.host == new.host and old.since < new.since
+    )
 
 
 def _forgets_votes(verdict: Verdict, timeline: Timeline) -> bool:
@@ -260,6 +281,13 @@ FINDINGS = (
         _counts_itself,
         ("0.3.8",),
         "https://github.com/bakwc/PySyncObj/pull/131",
+    ),
+    Finding("pysyncobj", "A cut-off leader removes its followers, and commits alone", _removes_two_at_once),
+    Finding(
+        "nomad",
+        "A Nomad leader refuses all writes after an interrupted handover",
+        _leads_after_stuck_handover,
+        url="https://github.com/hashicorp/raft/issues/696",
     ),
     Finding(
         "kubernetes",

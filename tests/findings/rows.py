@@ -79,6 +79,17 @@ def counts_itself(run: Run) -> bool:
     return "convergence" in run.verdict.broken
 
 
+def two_removals(run: Run) -> bool:
+    """Both sides of the cut acknowledged values, and those of one side were lost."""
+    return "durability" in run.verdict.broken
+
+
+def stuck_handover(run: Run) -> bool:
+    """No write succeeded within the bound, and a leader could not take office because of an earlier handover."""
+    line = "failed to (wait for barrier|establish leadership).*leadership transfer in progress"
+    return "availability" in run.verdict.broken and run.logged(line) > 0
+
+
 def overlap(run: Run) -> bool:
     """Two candidates acted at once, and no pause or clock explains it."""
     return "mutual-exclusion" in run.verdict.broken
@@ -172,6 +183,8 @@ FINDINGS: dict[str, Finding] = {
     "forgets-term": Finding(forgets_term),
     "stale-voter": Finding(forgets_term),
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),
+    "two-removals": Finding(two_removals, without="remove-member"),
+    "nomad-handover": Finding(stuck_handover, without="step-down"),
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
     "kubernetes-cut": Finding(overlap),

@@ -61,6 +61,8 @@ REAL_BUGS = (
     Bug("nats-two-leaders", REAL, 5500, "nats", "version=2.9.10", "version=2.10.12", resembles("two leaders")),
     Bug("forgets-term", REAL, 5600, "pysyncobj", "version=0.3.14", "version=0.3.16", resembles("forgets its term")),
     Bug("counts-itself", REAL, 5700, "pysyncobj", "version=0.3.7", "version=0.3.8", resembles("counts itself")),
+    Bug("two-removals", REAL, 6000, "pysyncobj", "version=0.3.17", symptom=resembles("removes its followers")),
+    Bug("nomad-handover", REAL, 6100, "nomad", "version=1.11.3", symptom=rows.stuck_handover),
     Bug(
         "zookeeper-own-name",
         REAL,

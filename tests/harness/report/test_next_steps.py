@@ -62,6 +62,8 @@ def commands_of(folder: Path) -> list[str]:
         ("stale-zxid", "stale zxid", ""),
         ("backoff", "after a long partition", ""),
         ("out-of-order", "out of order", "3.9.3"),
+        ("two-removals", "removes its followers", ""),
+        ("nomad-handover", "interrupted handover", ""),
         ("hung-sync", "sync hangs", "3.4.31"),
     ],
 )
@@ -78,6 +80,8 @@ def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in:
         pytest.param("forgets-term", ("0.3.14", "0.3.16"), id="a release that has the fix"),
         pytest.param("nats-votes", ("2.12.3", "2.11.12"), id="an older branch that has the fix"),
         pytest.param("forgets-term", ('"system":"pysyncobj"', '"system":"etcd"'), id="another system"),
+        pytest.param("two-removals", ('"action":"remove"', '"action":"promote"'), id="lost writes without removals"),
+        pytest.param("nomad-handover", ('"f":"step-down"', '"f":"load"'), id="an outage without handovers"),
         pytest.param("stale-zxid", ('"synchronization"', '"discovery"'), id="lost writes with another cause"),
         pytest.param("nats-votes", ('"accepted_epoch":3', '"accepted_epoch":0'), id="votes lost with their term"),
     ],
