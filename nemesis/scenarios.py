@@ -63,8 +63,8 @@ BRIEF = 0.15
 REACTION_S = 0.04
 """About how long a fault takes to follow its event on a busy machine."""
 STEP_DOWN = ("step-down",)
-TURNS_MAX = 5
-"""Maximum number of handovers in a row.  Each may block writes, and all must fit into the bound."""
+SILENT_CUT = ("partition", "refuse")
+"""A refusal would end a request at once."""
 CUT_S = 0.2
 """Seconds after which a cut is in force on busy hosts."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
@@ -251,20 +251,17 @@ def late_votes(script: Script) -> None:
 @scenario(Sign.HANDOVER)
 def interrupted_handover(script: Script) -> None:
     """Handovers get stuck at a follower that is cut off, their leader is deposed, and each server then leads again."""
-    turns = min(script.context.servers, TURNS_MAX)
-    lagging = script.start(("partition", *CUT), "follower")  # a refusal would end a handover at once
-    _write(script, "leader", 0.3)
-    for _ in range(turns):  # the system chooses the successor, so the lead may have to go round first
+    lagging = script.start(SILENT_CUT, several(script.minority, "follower"))
+    _write(script, "leader", 0.3, writers=2)
+    _hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
+    for _ in range(4):  # an impatient operator
         script.hit(STEP_DOWN, "leader", script.rng.uniform(0.4, 0.6))
     script.hit(STEP_DOWN, "leader", script.rng.uniform(0, 0.3))
-    old = script.start(CUT, "leader")
+    old = script.start(SILENT_CUT, "leader")
     script.stop(lagging)
-    script.converge()
+    script.sleep(DETECTED)  # it returns while its requests still hang
     script.stop(old)
-    for _ in range(turns):
-        request = script.start(STEP_DOWN, "leader")
-        script.converge()
-        script.stop(request)
+    _hand_over(script, script.context.servers)
 
 
 # ---- logs ------------------------------------------------------------------------------------------------------------
@@ -470,10 +467,17 @@ def _make_leader(script: Script, server: str) -> None:
     script.converge()
 
 
+def _hand_over(script: Script, times: int) -> None:
+    for _ in range(times):
+        request = script.start(STEP_DOWN, "leader")
+        script.converge()
+        script.stop(request)
+
+
 def _cut_off_leader(script: Script) -> str:
     """Cuts the leader off with the largest minority of the current voters, once the system accepts changes again."""
     script.sleep(seconds=script.context.changes.settle_s)
-    side = script.start(("partition", *CUT), _leader_and((script.members.voters - 3) // 2, "follower"), "split")
+    side = script.start(SILENT_CUT, _leader_and((script.members.voters - 3) // 2, "follower"), "split")
     script.sleep(seconds=CUT_S)
     return side
 
