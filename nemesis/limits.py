@@ -163,7 +163,12 @@ def within(
             refused[fault.id] = reason
         else:
             accepted += parts
-    return schedule.only(fault for fault in schedule.faults if fault.id not in refused), refused
+    kept = [fault for fault in schedule.faults if fault.id not in refused]
+    rest = schedule.only(kept)
+    if [fault.targets for fault in rest.faults] == [fault.targets for fault in kept]:
+        return rest, refused
+    rest, further = within(rest, limits, servers, candidates, spares)  # "all except @f1" may have become "all"
+    return rest, refused | further
 
 
 def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _LimitedPart:

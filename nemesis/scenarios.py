@@ -32,8 +32,10 @@ from onethrone.nemesis import templates
 from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
 from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, When, log_uniform
 from onethrone.nemesis.kinds.members import VIA
+from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.member_rounds import ADD, MEMBER_KINDS, REMOVE
 from onethrone.nemesis.name_rounds import NAME_KINDS
+from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import (
     CRASH,
     CUT,
@@ -67,6 +69,8 @@ SILENT_CUT = ("partition", "refuse")
 """A refusal would end a request at once."""
 CUT_S = 0.2
 """Seconds after which a cut is in force on busy hosts."""
+DRAWS_MAX = 5
+"""Maximum number of draws of a scenario's details, until it keeps to `max_down`."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_CUT_S = (27.0, 33.0)
 """TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
@@ -120,13 +124,35 @@ class Scenario(NamedTuple):
     lasts_long: bool
     is_race: bool
 
+    def draw(self, script: Script) -> list[Fault]:
+        """Its faults, timed from its beginning.  Raises Impossible.
+
+        A sequence is pointless without some of its steps, so it has to keep to `max_down` as a whole.
+        """
+        for _ in range(DRAWS_MAX):
+            script.begin()
+            self.write(script)
+            faults = script.finish()
+            if self is random_faults or self.introduces or _keeps_to_limit(faults, script.context):
+                return faults
+        raise Impossible(needs="a higher max_down")
+
     def why_not(self, context: Context) -> Impossible | None:
         """What it lacks in this cluster; None if it can be drawn."""
         try:
-            self.write(Script(random.Random(0), context))
+            self.draw(Script(random.Random(0), context))
         except Impossible as lack:
             return lack
         return None
+
+
+def _keeps_to_limit(faults: list[Fault], context: Context) -> bool:
+    if context.max_down is None:
+        return True
+    end_s = max(fault.latest_s + (fault.for_s or 0) for fault in faults)
+    schedule = Schedule.storm_only(faults, servers=context.servers, end_s=end_s)
+    _, refused = within(schedule, Limits(context.max_down), [f"n{index + 1}" for index in range(context.servers)])
+    return not refused
 
 
 SCENARIOS: dict[str, Scenario] = {}

@@ -379,7 +379,9 @@ def _scaled(fault: Fault, scale: float) -> Fault:
     if when is not None:
         least_s, most_s = WHEN_BOUNDS["within_s"]
         within_s = max(least_s, min(most_s, when.within_s * scale))
-        when = msgspec.structs.replace(when, within_s=within_s, after_ms=when.after_ms * min(1.0, scale))
+        # A step of a sequence keeps its place among the others.  A lone trigger aims at work that no timeout prolongs.
+        after_ms = min(WHEN_BOUNDS["after_ms"][1], when.after_ms * (scale if when.blocks else min(1.0, scale)))
+        when = msgspec.structs.replace(when, within_s=within_s, after_ms=float(after_ms))
     for_s = fault.for_s and round(fault.for_s * scale, 9)
     times_s = {name: fault.params[name] for name in (COPY_AT, LATE_S) if name in fault.params}
     params = fault.params | {name: min(round(value * scale, 9), ENDLESS_S) for name, value in times_s.items()}

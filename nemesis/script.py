@@ -77,6 +77,7 @@ class Context(NamedTuple):
         snapshot_writes: How many writes a follower has to miss to need a snapshot; 0 if unknown.
         answers: The wrong answers to lookups for which the run has time.
         changes: Which changes of members are possible.
+        max_down: Maximum number of servers that are broken at once (`nemesis.limits`).
     """
 
     servers: int
@@ -89,6 +90,7 @@ class Context(NamedTuple):
     snapshot_writes: int = 0
     answers: Collection[str] = ANSWERS
     changes: Changes = Changes()
+    max_down: int | None = None
 
     @property
     def timeout_s(self) -> float:

@@ -164,10 +164,8 @@ def _rounds(script: Script, order: Iterator[Scenario], longest_s: float) -> Iter
 
 def _written(script: Script, scenario: Scenario) -> list[Fault]:
     """Its faults; none if it has become impossible, as a change of members does when the spare hosts run out."""
-    script.begin()
     with suppress(Impossible):
-        scenario.write(script)
-        return script.finish()
+        return scenario.draw(script)
     return []
 
 

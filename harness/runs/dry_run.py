@@ -219,6 +219,7 @@ def describe_fault(schedule: Schedule, fault: Fault) -> str:
     targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
+    waits += ", which the rest waits for" if fault.when and fault.when.blocks else ""
     waits += ", once the cluster has converged" if fault.after and not fault.until else ""
     if fault.for_s is None and KINDS[fault.kind].changes_members:
         lasts = "once and for all"

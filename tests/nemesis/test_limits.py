@@ -61,6 +61,21 @@ def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_d
     assert not any("n3" in hosts for hosts in hit_hosts)
 
 
+def test_a_fault_goes_too_if_it_hits_more_servers_without_the_one_that_it_refers_to() -> None:
+    faults = Fault("f1", "kill", 4.0, 1.0, "followers"), Fault("f2", "kill", 6.0, 1.0, "all except @f1")
+    assert within(schedule(*faults), Limits(max_down=1), FIVE)[1].keys() == {"f1", "f2"}
+    assert within(schedule(*faults), Limits(max_down=4), FIVE)[1] == {}
+
+
+@pytest.mark.parametrize("max_down", [1, 5])
+def test_only_scenarios_are_drawn_that_keep_to_the_limit_as_a_whole(max_down: int) -> None:
+    drawn = draw(1, 5, kinds=["kill", "partition"], max_down=max_down)
+    names = {fault.id: fault.scenario.partition(".")[0] for fault in drawn.faults}
+    assert {names[fault] for fault in within(drawn, Limits(max_down), FIVE)[1]} <= {"", "random-faults"}
+    assert "failover" in names.values()
+    assert ("stale-voter" in names.values()) == (max_down == 5)
+
+
 def test_without_limits_nothing_is_left_out() -> None:
     drawn = draw(7, 5)
     assert within(drawn, NO_LIMITS, FIVE) == (drawn, {})

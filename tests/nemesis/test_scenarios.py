@@ -118,3 +118,11 @@ def test_the_steps_after_an_event_wait_for_it_also_in_a_repeat_by_times() -> Non
             cursor.advance(3.0 if entry.step == WAIT else 0.0)
         assert (times_s["start", "kill"], times_s["stop", "refuse"], times_s["stop", "kill"]) == (0, 3, 3)
         schedule = timed(cursor.recorded())
+
+
+def test_a_step_after_an_event_is_stretched_with_its_scenario() -> None:
+    script = Script(random.Random(1), FULL)
+    script.on(ELECTED, CRASH, after=0.1)
+    schedule = Schedule.storm_only(script.finish(), servers=3, end_s=1.0)
+    triggers = [schedule.stretched(scale).faults[0].when for scale in (0.5, 10, 100)]
+    assert [when.after_ms for when in triggers if when] == [100, 2000, 10_000]

@@ -67,7 +67,7 @@ def _possible(plan: CampaignPlan, run: Plan) -> list[str]:
     lacking = {POWER, *(backend for kind in plan.hosts.unsupported_faults for backend in KINDS[kind].backends)}
     host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in BACKENDS.items()}
     system = system_of(run)
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system)
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system, run)
     try:
         return [
             name for name, why in run_schedule.scenarios(run, system, ensemble_of(run), capabilities).items() if not why

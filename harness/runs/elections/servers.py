@@ -74,6 +74,7 @@ class ServerRules:
             supporting=[kind for kind in possible if kind in supporting],
             events=tuple(events_of(plan, system)),
             changes=_possible_changes(system.server(next(iter(capabilities))), spares),
+            max_down=plan.nemesis.max_down,
         )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
