@@ -102,4 +102,5 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
     by_file = {file.name: strings(file) & kinds for file in (ROOT / "checker").rglob("*.py")}
     by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
     by_file["vacuity.py"] -= {"add-member", "remove-member", "replace-member"}  # nor these from another request
+    by_file["signs.py"] -= {"step-down"}  # it has no effect
     assert {name: used for name, used in by_file.items() if used} == {}

@@ -43,6 +43,7 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.nemesis.faults import KINDS, Fault, Request, ResolvedFault, When, describe_changes, describe_measurements
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
+from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import (
     ARM,
@@ -185,8 +186,10 @@ class NemesisDriver:
         """Makes a scenario's sleep count from when its steps took effect; returns the delay in seconds.
 
         A busy host needs as long for a step as a fast run does for an election, and the steps would lose their order.
+        Random faults have no order to lose.
         """
-        if not (last.fault and last.fault.scenario and following and following.at_s - last.at_s > AT_ONCE_S):
+        is_ordered = last.fault and last.fault.scenario.partition(".")[0] not in ("", random_faults.name)
+        if not (is_ordered and following and following.at_s - last.at_s > AT_ONCE_S):
             return 0.0
         with self._lock:
             awaited = self._scheduler.unanswered() - self._slow

@@ -62,9 +62,9 @@ def test_only_ops_that_had_to_succeed_convict(
 
 
 def test_a_new_workload_of_ours_only_declares_its_classes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    story = outage("append", "fail", workload="")
-    assert story.check(tmp_path).counts["unknown_f"] == {"append": 76}
-    monkeypatch.setitem(clients.BUILT_IN, "append", "write")
+    story = outage("increment", "fail", workload="")
+    assert story.check(tmp_path).counts["unknown_f"] == {"increment": 76}
+    monkeypatch.setitem(clients.BUILT_IN, "increment", "write")
     verdict = story.check(tmp_path)
     assert (verdict.broken, verdict.counts["unknown_f"]) == (["availability"], {})
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import re
@@ -18,6 +19,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.runs.scheduling.nemesis_driver import ANSWER_WAIT_S
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.timeline import timed
 from tests.support.lab_runs import (
@@ -59,14 +61,20 @@ def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_kinds_and_five_
     assert convergence.stats["proving"] >= 2
 
 
-def test_a_minute_holds_five_faults_until_the_cluster_has_answered_and_records_their_times(minute: Path) -> None:
+def test_a_minute_holds_faults_until_the_cluster_has_answered_and_records_their_times(minute: Path) -> None:
     steps = [op for op in read(minute) if op.process == "nemesis" and op.type == "invoke"]
-    assert sum("held" in op.value for op in steps) >= 5
-    began_ns = next(op.time for op in read(minute) if op.f == "phase")
-    repeat = {(step.fault.id, step.step): step.at_s for step in timed(schedules.load(minute / "schedule.json")).steps()}
-    assert {fault for fault, _ in repeat} == {op.value["fault"] for op in steps}
-    late_s = [(op.time - began_ns) / 1e9 - repeat[op.value["fault"], op.value["step"]] for op in steps]
-    assert abs(statistics.median(late_s)) < 0.5
+    assert sum("held" in op.value for op in steps) >= 2, "those of the scenario failover"
+    recorded = schedules.load(minute / "schedule.json")
+    repeat = {f"{step.fault.id}.{step.step}": step.at_s for step in timed(recorded).steps()}
+    assert recorded.faults_by_part().keys() == {op.value["fault"] for op in steps}
+    ran = {f"{op.value['fault']}.{op.value['step']}": op.time / 1e9 for op in steps}
+    # A repeat waits for events and answers anew, so only the time from one step to the next is comparable.
+    errors_s = [
+        (ran[step] - ran[last]) - (repeat[step] - repeat[last])
+        for last, step in itertools.pairwise(step for step in ran if step in repeat)
+        if step in recorded.waited_s
+    ]
+    assert -0.2 < statistics.median(errors_s) < ANSWER_WAIT_S + 0.2
 
 
 def test_a_run_leaves_everything_that_its_folder_promises(minute: Path) -> None:

@@ -80,13 +80,14 @@ def test_the_faults_that_need_a_change_are_left_out_with_it(text: str, left: str
     assert text_of(schedule.only(schedule.faults[1:])) == left
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_any_part_of_a_drawn_schedule_is_possible(seed: int) -> None:
-    rng, schedule = random.Random(seed), draw(seed, 3, 90, kinds=MEMBER_KINDS + PARTNERS)
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(("scenario", "voters_min"), [("member-change", 3), ("overlapping-changes", 1)])
+def test_any_part_of_a_drawn_schedule_is_possible(seed: int, scenario: str, voters_min: int) -> None:
+    rng, schedule = random.Random(seed), draw(seed, 3, 90, kinds=MEMBER_KINDS + PARTNERS, chosen=[scenario])
     for _ in range(10):
         part = schedule.only(fault for fault in schedule.faults if rng.random() < 0.6)
         assert not list(mistakes(part))
-        assert not impossible(part.faults, 3, voters_min=3)
+        assert not impossible(part.faults, 3, voters_min=voters_min)
 
 
 @pytest.mark.parametrize(

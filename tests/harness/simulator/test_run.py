@@ -19,6 +19,7 @@ from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, S
 from onethrone.nemesis import templates
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.script import SUPPORTING
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Notification
 from tests.journeys.command import onethrone
@@ -138,7 +139,8 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
         settings = SimulatorSettings()
         schedule = draw_schedule(seed, 5, settings, draw_parameters(seed), run_value(seed, 5, "", settings))
         cut = next(fault for fault in schedule.faults if fault.for_s is None)  # of the leader, in every run
-        assert {fault.kind for fault in schedule.faults if fault is not cut} <= set(draw_parameters(seed).kinds)
+        allowed = {*draw_parameters(seed).kinds, *SUPPORTING}
+        assert {fault.kind for fault in schedule.faults if fault is not cut} <= allowed
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ def test_pysyncobj_gets_the_options_that_its_release_knows() -> None:
 @pytest.mark.parametrize(
     ("name", "changes", "convergence_s", "run_s"),
     [
-        ("etcd", (), 11, 60),
+        ("etcd", (), 11, 120),
         ("etcd", ("election_ms=5000",), 51, 270),
         ("nats", (), 72, 300),
         ("nats", ("ping_interval_s=2",), 30, 210),
