@@ -51,6 +51,11 @@ def judge(path: Path) -> dict[str, Answer]:
     return answers | {"verdict": worst([*answers.values(), _earned(run)])}
 
 
+def judge_one(path: Path, promise: str) -> Answer:
+    """The answer for one promise, in a run without groups.  Judging all takes long on the history of a real run."""
+    return _answer(Case(read(path)), promise)
+
+
 def _claimed(case: Case) -> list[str]:
     opt_in = {"linearizable-reads", "linearizable", "lease-expiry"}
     unjudged = {*case.run.get("unjudged", ()), *opt_in - {*case.run.get("claimed", ())}}

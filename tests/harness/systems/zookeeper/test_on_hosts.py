@@ -23,7 +23,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee.answers import BROKEN
-from tests.checker.referee.trial import judge
+from tests.checker.referee.trial import judge_one
 from tests.harness.importer import truth
 from tests.support.injectors import STALL
 from tests.support.lab_runs import doubts
@@ -94,7 +94,7 @@ def test_real_zookeeper_is_accused_of_values_that_it_lost_and_of_nothing_else(ju
     broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
     assert results["votes"]["judged"]
     assert broken <= {"durability", "linearizable"}, judged["summary"]
-    assert ("durability" in broken) is (judge(run / "history.jsonl")["durability"] == BROKEN), judged["summary"]
+    assert ("durability" in broken) is (judge_one(run / "history.jsonl", "durability") == BROKEN), judged["summary"]
 
 
 def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
