@@ -14,7 +14,7 @@ from typing import NamedTuple
 from onethrone.checker import account
 from onethrone.checker.facts import clients, members, writes
 from onethrone.checker.facts.faults import Fault
-from onethrone.checker.facts.intervals import Intervals, union
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.leaderships import leaderships, quorum_at
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
@@ -160,6 +160,7 @@ def _handover(at: Occurrence) -> bool:
     asked = [fault for fault in at.table.faults if fault.f == "step-down" and at.since <= fault.since < at.until]
     return any(
         one.host in request.value.hosts
+        and request.steps[0].outcome != "fail"
         and request.since < one.since
         and not any(request.since < win.time < one.since for win in at.wins)
         for request in asked
@@ -219,7 +220,7 @@ def _recovering(at: Occurrence) -> bool:
         not at.table.when("joined", of=first.host).recorded.overlapping(first.until, second.since)
         for first in crashes
         for second in crashes
-        if first.until < second.since
+        if first.until < second.since < first.until + at.table.run.convergence_ns
     )
 
 
@@ -254,7 +255,13 @@ def _member_change(at: Occurrence) -> bool:
 
 @_sign("no change of members was requested while another was undecided")
 def _overlapping_changes(at: Occurrence) -> bool:
-    return any(op.time - 1 in at.table.when("changing").recorded for op in at.changes[1:])
+    """An acknowledged change is over, even if the servers have not listed it yet."""
+    answered = {op.value.change: op.time for op in at.table.ops("reconfigure") if op.type in ("ok", "fail")}
+    return any(
+        new.time - 1 in at.table.when("changing", of=old.value.host).recorded
+        and new.time < answered.get(old.value.change, FOREVER)
+        for old, new in pairwise(at.changes)
+    )
 
 
 @_sign("no change of members went to a cut-off leader")

@@ -18,6 +18,7 @@ The rules:
 3.  A run is valid only if each recovery phase ended with an acknowledged write.
 4.  A custom workload may write rarely, and find its connection dead long after a fault.  So a time without a write
     makes the run unknown only if two tries through one server failed after the majority's bound for converging.
+5.  A leader that steps down on request starts the clock again.  One that falls by itself, or stays, does not.
 """
 
 from __future__ import annotations
@@ -137,7 +138,18 @@ def _duties(table: Table, majorities: Timeline[Majority | None], cuts: View) -> 
 
 @derived
 def _met(table: Table) -> Intervals:
-    return writes.served(table) | Intervals((wait.since, wait.until) for wait in convergence.measured(table).overdue)
+    outages = Intervals((wait.since, wait.until) for wait in convergence.measured(table).overdue)
+    return writes.served(table) | outages | Intervals((time, time + 1) for time in _handovers(table))
+
+
+def _handovers(table: Table) -> Iterator[int]:
+    """Applies rule 5: yields when a leader gave way to a request, in ns."""
+    for request in (fault for fault in table.faults if not fault.effects and not fault.met_nothing):
+        first, answer = request.steps[0]
+        deadline = (answer or first).time + table.run.detection_ns
+        for host in request.value.hosts:
+            terms = table.when("leads", of=host).recorded
+            yield from (until for _, until in terms if request.since <= until <= deadline)
 
 
 @derived

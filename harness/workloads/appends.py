@@ -27,6 +27,8 @@ READS, EARLIER_READS = 0.4, 0.1
 EARLIER_KEYS = 3
 FIRST_VALUE = 101
 """Above `LENGTH_MAX`.  Many clients print the length of a list after an append, which must not pass for the list."""
+DIGITS_MAX, GARBLED = 18, -1
+"""`GARBLED` stands in a list for a word that is no value.  No client appends it, so the checker reports it."""
 CONFLICT = "another client changed the list first"
 
 
@@ -80,9 +82,9 @@ def append_by_cas(
     deadline = time.monotonic() + deadline_s
     try:
         data, version = read()
-        values = [int(word) for word in data.split()]
     except (OutcomeUnknown, ValueError) as error:  # nothing was written yet
         raise OperationFailed(str(error)) from None
+    values = [int(word) if word.isdigit() and len(word) <= DIGITS_MAX else GARBLED for word in data.split()]
     if not value:
         return values
     if not swap(b"%s %d" % (data, value), version, deadline - time.monotonic()):

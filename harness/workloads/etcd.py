@@ -28,6 +28,8 @@ RESPONSE_BYTES_MAX = 64 << 20
 
 _REFUSED = frozenset({3, 8, 12})
 """gRPC codes after which nothing was done: InvalidArgument, ResourceExhausted, Unimplemented."""
+_OVER_QUOTA = "database space exceeded"
+"""The exception: etcd applies the write that crosses its quota, and then reports this (`quotaApplierV3`)."""
 
 
 class EtcdClients:
@@ -67,7 +69,7 @@ class EtcdSession(ClientSession):
         if response.status == http.client.OK:
             return result
         code, reason = result.get("code"), str(result.get("error") or result.get("message") or response.reason)
-        if code in _REFUSED:
+        if code in _REFUSED and _OVER_QUOTA not in reason:
             raise OperationFailed(reason, code)
         raise self._fail(reason, code if isinstance(code, int) else None)
 

@@ -149,6 +149,34 @@ def test_a_scenario_is_reached_only_if_the_history_shows_its_point(sign: str, hi
     assert ("it" in verdict.untestable.scenarios) != hits
 
 
+def refused_handover(story: Story) -> None:
+    for outcome in ("invoke", "fail"):
+        value = {"fault": "f1", "step": "start", "hosts": ["n1"], "scenario": "it.1"}
+        story.add("nemesis", outcome, "step-down", value, at=5)
+    isolate(story, "n3", 4, 5)
+    isolate(story, "n1", 5.5, 9)
+
+
+def removals_in_turn(story: Story) -> None:
+    remove(story, "n3", 5, "ok")
+    remove(story, "n2", 6, "ok")
+
+
+def unreported_recovery(story: Story) -> None:
+    kill(story, "n2", 5, 6)
+    kill(story, "n2", 30, 31)
+
+
+@pytest.mark.parametrize(
+    ("sign", "tell"),
+    [("handover", refused_handover), ("overlapping-changes", removals_in_turn), ("recovering", unreported_recovery)],
+)
+def test_what_only_resembles_a_sign_does_not_count(sign: str, tell: Callable[[Story], None], tmp_path: Path) -> None:
+    tell(story := led_by_n1(sign))
+    story.end(at=40)
+    assert story.check(tmp_path).scenarios == {"it": Reach(1, 0, sign)}
+
+
 def test_the_nemesis_and_the_checker_know_the_same_signs() -> None:
     assert {sign.key for sign in Sign} == set(SIGNS)
 

@@ -10,7 +10,7 @@ Anything else has an unknown outcome, because a misread answer would accuse the 
     read_all              ok 1 2 3               the values
     append 3 7: done      ok 5 7, or ok          the list, with 7
     append 3 0            ok 5 7                 the list
-    it did not happen     fail REASON            (an exit code in `not_written`)
+    it did not happen     fail REASON            (an exit code in `not_written`, except after an append)
 """
 
 from __future__ import annotations
@@ -224,7 +224,8 @@ class CommandRegisters(_HostSession):
         if response.code == 0:
             return response
         reason = _excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
-        if response.code in self._not_written and not response.error:
+        has_two_steps = operation == "append" and value  # of `push; print`, only the second may have been refused
+        if response.code in self._not_written and not response.error and not has_two_steps:
             raise OperationFailed(reason, response.code)
         raise self._fail(reason, response.code)
 

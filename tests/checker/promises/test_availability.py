@@ -13,6 +13,7 @@ import pytest
 
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict
+from tests.checker.comparison import compare_file
 from tests.checker.story import Story, cut
 
 FULL = "database space exceeded"
@@ -55,6 +56,13 @@ def availability(verdict: Verdict) -> Result:
 def outcome(story: Story, folder: Path) -> tuple[str, list[str]]:
     result = availability(story.check(folder))
     return result.status, [reason.code for reason in result.unknown]
+
+
+def refereed(story: Story, folder: Path) -> str:
+    """The status, which the referee has to accept."""
+    status = outcome(story, folder)[0]
+    assert [kind for kind in compare_file(folder / "history.jsonl")[1] if kind.promise == "availability"] == []
+    return status
 
 
 def test_a_cluster_that_serves_is_valid(tmp_path: Path) -> None:
@@ -150,7 +158,35 @@ def test_a_leader_that_keeps_falling_before_it_answers_is_convicted(server: str,
         for host in story.hosts:
             story.state(host, "LOOKING", at=at + 0.5)
         story.elect("n3", epoch=at, at=at + 0.6)
-    assert outcome(story, tmp_path)[0] == status
+    assert refereed(story, tmp_path) == status
+
+
+@pytest.mark.parametrize(
+    ("asked", "falls", "status"), [("n3", True, "valid"), ("n3", False, "invalid"), ("n1", True, "invalid")]
+)
+def test_a_leader_may_fall_as_often_as_it_is_asked_to(asked: str, falls: bool, status: str, tmp_path: Path) -> None:
+    story = refuse(serving((10, 20), leader_reads=True), range(11, 20, 2), "n3", took_s=0.55)
+    for at in range(11, 20, 2):
+        story.fault(f"f{at}", "step-down", [], at, at + 0.1, hosts=[asked])
+        if falls:
+            story.state("n3", at=at + 0.1)
+            story.elect("n3", epoch=at, at=at + 1.9)
+    assert refereed(story, tmp_path) == status
+
+
+def test_a_burst_excuses_nothing_even_while_its_start_fails(tmp_path: Path) -> None:
+    story = refusing()
+    for kind, at in (("invoke", 11), ("fail", 19)):
+        story.add("nemesis", kind, "load", {"fault": "f1", "step": "start", "effects": [], "is_load": True}, at=at)
+    assert refereed(story, tmp_path) == "invalid"
+
+
+@pytest.mark.parametrize(("answer", "status"), [([], "valid"), ("info", "invalid"), ("fail", "unknown")])
+def test_an_append_is_a_write_unless_it_is_refused(answer: Any, status: str, tmp_path: Path) -> None:
+    story = serving((10, 20))
+    for at in range(11, 20):
+        story.append(at, answer, "n1", at)
+    assert refereed(story, tmp_path) == status
 
 
 @pytest.mark.parametrize(

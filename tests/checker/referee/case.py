@@ -15,7 +15,7 @@ Op = dict[str, Any]
 Span = tuple[float, float]
 SECOND = 10**9
 LIFE = ("state", "started", "stopped")
-ATTEMPTS = ("create", "connect")
+ATTEMPTS = ("create", "append", "connect")
 SORTED = (*LIFE, "stored", "healed", "recovered", "members", "repaired", "child-exited", "act", "lead", "want")
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
-from itertools import groupby
+from itertools import groupby, pairwise
 from math import inf
 
 from tests.checker.referee.answers import BROKEN, HELD, IN_DOUBT, NOT_BROKEN, NOT_HELD, OPEN, Answer
-from tests.checker.referee.case import ATTEMPTS, SECOND, Case, Op, Span, earliest, latest
+from tests.checker.referee.case import ATTEMPTS, LIFE, SECOND, Case, Op, Span, earliest, latest
 from tests.checker.referee.faults import GRAY, Facts, faults, periods, steps, with_effect
 from tests.checker.referee.members import Hosts
 from tests.checker.referee.moments import (
@@ -43,7 +43,7 @@ def _leaders(case: Case, moment: Moment, reading: str) -> Hosts:
 
 
 def _acks(case: Case) -> list[int]:
-    return [op["time"] for op in case.clients if (op["f"], op["type"]) == ("create", "ok")]
+    return [op["time"] for op in case.clients if op["f"] in ("create", "append") and op["type"] == "ok"]
 
 
 @lru_cache(maxsize=8)
@@ -223,19 +223,30 @@ def availability(case: Case) -> Iterator[Answer]:
 
 
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
-    acks = _acks(case)
+    restarts = [*_acks(case), *_handovers(case)]
     first = min(op["time"] for op in case.clients)
     for moment in moments(case):
         due = _due(case, moment, reading) if first <= moment.since < case.shutdown else None
         if due and reading == MILD:
-            servers = _leaders(case, moment, MILD) if case.run.get("leader_reads") else due.hosts
+            servers = due.hosts | (_leaders(case, moment, MILD) if case.run.get("leader_reads") else NOBODY)
             due = (
                 due
                 if within(moment, _trying(case, servers & moment.members.sure_voters - moment.members.joining))
                 else None
             )
-        duty = due and (due, sum(time <= moment.since for time in acks), reading == MILD and moment.members)
+        duty = due and (due, sum(time <= moment.since for time in restarts), reading == MILD and moment.members)
         yield Tick(moment, duty, due.hosts if due else NOBODY)
+
+
+def _handovers(case: Case) -> Iterator[int]:
+    """When a leader reported something else, soon after it was asked to."""
+    for fault in (fault for fault in faults(case) if not (fault.effects or fault.met_nothing)):
+        asked, answer = fault.steps[0]
+        for host in fault.value.get("hosts", ()):
+            for old, new in pairwise(case.those(*LIFE, by=host)):
+                fell = old["value"].get("role") == "LEADING" != new["value"].get("role")
+                if fell and asked["time"] <= new["time"] <= answer["time"] + case.detection:
+                    yield new["time"]
 
 
 def _failed(case: Case) -> Iterator[tuple[Op, Op]]:
@@ -243,7 +254,7 @@ def _failed(case: Case) -> Iterator[tuple[Op, Op]]:
     answers = {invoke["index"]: op for invoke, op in case.calls(*ATTEMPTS) if invoke}
     for invoke in (op for op in case.clients if op["type"] == "invoke" and op["f"] in ATTEMPTS):
         answer = answers.get(invoke["index"], invoke | {"time": invoke["time"] + case.timeout})
-        if answer["type"] != "ok":
+        if answer["type"] != "ok" and (answer["f"], answer["type"]) != ("append", "fail"):
             yield invoke, answer
 
 
@@ -254,6 +265,8 @@ def _trying(case: Case, servers: Hosts) -> list[Span]:
         (invoke["time"], min(op["time"], invoke["time"] + case.timeout))
         for invoke, op in _failed(case)
         if op["server"] in servers and op["time"] - invoke["time"] <= 2 * case.timeout
+        if not case.run.get("leader_reads")
+        or any(op["server"] in _leaders(case, m, MILD) for m in moments(case) if m.since <= invoke["time"] < m.until)
     ]
     due = [(m.since, m.until) for m in moments(case) if certain(case, m)] if tries else []
     tries = [span for span in tries if all(any(since <= time < until for since, until in due) for time in span)]

@@ -139,9 +139,10 @@ def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
 
 def test_a_command_that_appends_has_to_print_the_list() -> None:
     command = "case {value} in 0) ;; 8) echo 3; exit;; *) echo {value} >> l{key};; esac; cat l{key} | cat"
-    with sessions(append=command) as (_, session):
+    with sessions(append=command + "; test {value} != 6 || exit 3") as (_, session):
         assert [session().append(1, value) for value in (9, 7, 0)] == [[9], [9, 7], [9, 7]]
-        for key, value in ((1, 8), (2, 0)):  # it prints the length; it fails with the exit code 0
+        # It prints the length; it fails with the exit code 0; it is refused only after it has appended.
+        for key, value in ((1, 8), (2, 0), (1, 6)):
             with pytest.raises(OutcomeUnknown):
                 session().append(key, value)
 
