@@ -58,8 +58,6 @@ WRITERS = 15
 """Number of writers in a burst of load."""
 WRITES_PER_S, BUSY_WRITES_PER_S = 500, 100
 """About how many writes a second such a burst commits: at best, and on a busy machine or a cold JVM."""
-TAIL = 45
-"""Number of writes in an uncommitted tail."""
 BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.04
@@ -229,10 +227,12 @@ def stale_voter(script: Script) -> None:
     stale = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(stale), BRIEF)
     script.converge()
-    _write(script, "leader", 0.2)
+    _slow_links(script, _trip(script))  # the others crash before they hear of the last commits
+    load = script.maybe(LOAD, "leader", writers=2)
+    script.sleep(0.5)
     gone = script.start(CRASH, _leader_and(script.minority - 1, f"follower except {stale}"))
     others = script.start(_hard_crash(script), all_but(stale, gone))
-    script.stop(stale)
+    script.stop(load, stale)
     script.sleep(script.rng.uniform(BRIEF, 0.5))
     script.stop(others)
     script.converge()
@@ -261,17 +261,15 @@ def slow_election(script: Script) -> None:
 @scenario(Sign.CONTESTED, is_race=True)
 def late_votes(script: Script) -> None:
     """The votes for a candidate are held up until the others have elected somebody else."""
-    script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
-    script.start(DELAY, shape="shatter", delay_ms=script.ms(0.17))
-    script.sleep(0.3)
-    old = script.start(CRASH, "leader")
-    candidate = script.on(LOOKING, ("hold",), "deaf")
-    script.sleep(0.2)
-    script.start(("partition",), candidate, "mute")
-    script.stop(old)
-    script.sleep(script.rng.uniform(0.8, 1.1))
-    script.stop(candidate)
-    script.sleep(1)
+    script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
+    for _ in range(3):
+        script.converge()
+        old = script.start(("pause", *CRASH), "leader")
+        candidate = script.on(LOOKING, ("hold",), "deaf")
+        script.stop(old)
+        script.sleep(script.rng.uniform(0.8, 1.1))
+        script.stop(candidate)
+        script.sleep(0.3)
 
 
 @scenario(Sign.HANDOVER)
@@ -313,15 +311,20 @@ def leaders_in_a_row(script: Script) -> None:
     trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
         script.start(CRASH + CUT, several(script.minority - 1, "follower"))
-    _slow_links(script, trip)
+    slow = _slow_links(script, trip)
     leader = script.start(CUT, "leader")
-    script.maybe(LOAD, leader, writers=WRITERS, writes=TAIL)
+    _write(script, leader, BRIEF)
     # A new leader needs a round trip or two to find where a log differs, and only then sends its tail.
-    for trips in (0, *(script.rng.uniform(2.5, 5) for _ in range(script.rng.randint(1, 3)))):
+    for trips in (0, *(script.rng.uniform(3, 5) for _ in range(script.rng.choice((1, 1, 2))))):
         successor = _cut_off_winner(script, trip, trips)
         script.stop(leader)
         leader = successor
-    script.sleep(3)
+    script.converge()
+    script.stop(slow)
+    script.start(CRASH + CUT, f"follower except {leader}")  # no write commits until the loser has dropped its tail
+    script.stop(leader)
+    script.sleep(1)
+    script.converge()
 
 
 @scenario(Sign.ABSENTEE_LED)
@@ -338,9 +341,10 @@ def lagging_leader(script: Script) -> None:
 def leads_again(script: Script) -> None:
     """A leader replicates a tail to a minority, loses it, and leads again before the log has grown back."""
     old = script.start(CUT, _leader_and(script.minority - 1, "follower"), "split")
-    _write(script, f"{old}.1", 0.8)
-    script.converge()
-    script.stop(old)
+    _write(script, f"{old}.1", BRIEF)
+    quiet = script.maybe(QUIET, all_but(old))
+    script.sleep(3)  # until the writes have timed out, so that nobody passes them on to the new leader
+    script.stop(quiet, old)
     script.converge()
     _make_leader(script, f"{old}.1")
 
@@ -479,15 +483,15 @@ def damaged_data(script: Script) -> None:
 
 def _make_leader(script: Script, server: str) -> None:
     """Leaves a bare majority in which only this server has the latest writes, and does not know that they committed."""
-    behind = script.start(CUT + CRASH, several(script.minority, f"follower except {server}"), "split")
+    # Servers that are cut off would raise their terms, and then spoil one election after another.
+    behind = script.start(CRASH + CUT, several(script.minority, f"follower except {server}"), "split")
     slow = _slow_links(script, _trip(script))
-    script.sleep(0.1)
-    load = script.maybe(LOAD, "leader", writers=2)
+    load = script.maybe(LOAD, "leader", writers=1)
     script.sleep(0.5)
     script.start(CUT + CRASH, all_but(server, behind))
-    script.sleep(0.1)
+    script.sleep(0.5)  # a head start
     script.stop(load, behind)
-    script.sleep(1.5)
+    script.sleep(1)
     script.converge()
     script.stop(slow)
     script.converge()
@@ -515,12 +519,11 @@ def _cut_off_winner(script: Script, trip: float, trips: float) -> str:
     """
     if VOTED in script.context.events and script.available(CRASH) and script.available(DELAY):
         voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
-        script.sleep(0 if trips else trip)  # until the winner has reported
+        script.sleep(trip)  # until their last answers have reached the winner
         winner = script.start(CUT + CRASH, "elected")
     else:
         voters, winner = "", script.on(ELECTED, CUT + CRASH, after=trips * trip)
-    script.maybe(LOAD, winner, writers=WRITERS, writes=TAIL)
-    script.sleep(BRIEF if voters else 0)
+    _write(script, winner, BRIEF, writers=1)
     script.stop(voters)
     return winner
 
@@ -538,7 +541,9 @@ def _trip(script: Script) -> float:
 
 def _slow_links(script: Script, timeouts: float) -> str:
     """Stretches an election from milliseconds to a time in which a fault can strike."""
-    return script.maybe(DELAY, shape="shatter", delay_ms=script.ms(timeouts))
+    delay = script.maybe(DELAY, shape="shatter", delay_ms=script.ms(timeouts))
+    script.sleep(timeouts)
+    return delay
 
 
 def _hard_crash(script: Script) -> list[str]:

@@ -153,7 +153,7 @@ def _rounds(script: Script, order: Iterator[Scenario], longest_s: float) -> Iter
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
             if (misses := misses + 1) > 2 * len(SCENARIOS):
                 break
-        elif is_open and may_overlap and script.rng.random() < OVERLAP:
+        elif is_open and may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
             current, is_open = current + _later(script.rng.uniform(0.6, 1) * _end_s(current), faults), False
         else:
             if current:
@@ -167,6 +167,11 @@ def _written(script: Script, scenario: Scenario) -> list[Fault]:
     with suppress(Impossible):
         return scenario.draw(script)
     return []
+
+
+def _blocks(faults: Iterable[Fault]) -> bool:
+    """A wait for an event would prolong the faults of the scenario before, and those may be what prevents the event."""
+    return any(fault.when and fault.when.blocks for fault in faults)
 
 
 def _end_s(faults: Iterable[Fault]) -> float:

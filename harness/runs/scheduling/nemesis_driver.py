@@ -178,28 +178,28 @@ class NemesisDriver:
             else:
                 self._on_due(pool, entry)
                 cursor.advance()
-                lost_s = self._await_answers(entry, cursor.next)
+                lost_s = self._await_answers(entry, started + entry.at_s, cursor.next)
                 started += lost_s
                 cursor.shorten(lost_s)
 
-    def _await_answers(self, last: TimelineEntry, following: TimelineEntry | None) -> float:
-        """Makes a scenario's sleep count from when its steps took effect; returns the delay in seconds.
+    def _await_answers(self, last: TimelineEntry, due: float, following: TimelineEntry | None) -> float:
+        """Makes a scenario's sleep count from when its steps took effect; returns the seconds since they were `due`.
 
         A busy host needs as long for a step as a fast run does for an election, and the steps would lose their order.
-        Random faults have no order to lose.
+        Random faults have no order to lose.  A burst needs no host, so it would overtake the cut that comes before it.
         """
         is_ordered = last.fault and last.fault.scenario.partition(".")[0] not in ("", random_faults.name)
-        if not (is_ordered and following and following.at_s - last.at_s > AT_ONCE_S):
+        if not (is_ordered and following and (following.at_s - last.at_s > AT_ONCE_S or _starts_load(following))):
             return 0.0
         with self._lock:
             awaited = self._scheduler.unanswered() - self._slow
         deadline = time.monotonic() + ANSWER_WAIT_S
-        waited_s = self._wait_while(
+        self._wait_while(
             lambda: time.monotonic() < deadline and bool(awaited & self._scheduler.unanswered()), EVENT_POLL_S
         )
         with self._lock:
             self._slow = self._scheduler.unanswered()
-        return waited_s
+        return max(0.0, time.monotonic() - due)
 
     def _undo_all(self, pool: ThreadPoolExecutor) -> None:
         self._finished.set()
@@ -468,6 +468,10 @@ class NemesisDriver:
 
     def _add_error(self, context: str, error: Exception) -> None:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
+
+
+def _starts_load(entry: TimelineEntry) -> bool:
+    return bool(entry.fault and entry.step == START and KINDS[entry.fault.kind].is_load)
 
 
 def _keeps_thread(fault: Fault) -> bool:
