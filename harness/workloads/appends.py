@@ -46,10 +46,15 @@ class Appends:
     def generate(self, rng: random.Random) -> tuple[str, list[Any]]:
         """Returns the `f` and the value of the next `invoke`."""
         draw = rng.random()
+        if draw < READS:
+            return self.next_read(rng.randint(1, EARLIER_KEYS) if draw < EARLIER_READS else 0)
+        return self.next_append()
+
+    def next_read(self, keys_back: int = 0) -> tuple[str, list[Any]]:
+        return "read-list", [max(1, self._key - keys_back), 0, None]
+
+    def next_append(self) -> tuple[str, list[Any]]:
         with self._lock:
-            if draw < READS:
-                back = rng.randint(1, EARLIER_KEYS) if draw < EARLIER_READS else 0
-                return "read-list", [max(1, self._key - back), 0, None]
             if self._acknowledged >= ACKNOWLEDGED_MAX or self._length >= LENGTH_MAX:
                 self._key, self._acknowledged, self._length = self._key + 1, 0, 0
             self._last_value += 1

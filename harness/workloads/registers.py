@@ -13,6 +13,7 @@ These are the generators (`harness.workloads.workers`):
 *   A *probe* asks for the latest acknowledged value until it gets an answer.  A server gets one whenever it may be
     behind without knowing it: when it restarts, when it is elected, and when its successor has acknowledged a write.
 *   If the system keeps lists, each server has an *appender* (`appends`).  All act at the same instants, to contend.
+    They may all wait for the old leader, too.  So a scout appends once, and the old leader is then asked for the list.
 
 A reader does not give up on a paused server, and does not ask a paused leader until it has been replaced:
 
@@ -293,15 +294,24 @@ class RegisterWorkload(Workload):
         first_at: float | None = None
         while self._cluster.leader() == worker.host and time.monotonic() < until:
             yield from self._try_write(worker)
-            if worker.outcome == "ok" and first_at is None:
+            is_acknowledged = worker.outcome == "ok"
+            if is_acknowledged and first_at is None:
                 first_at = time.monotonic()
                 self._wake_readers()
                 if deposed and not self._cluster.is_paused(deposed):
                     self.spawn(f"probe-{deposed}", deposed, partial(self._probe, within_s=RECONNECT_PAUSE_S))
-            pause_s = self._take_turn() if worker.outcome == "ok" else RECONNECT_PAUSE_S
+                yield from self._scout_list(deposed)
+            pause_s = self._take_turn() if is_acknowledged else RECONNECT_PAUSE_S
             worker.sleep(min(pause_s, until - time.monotonic()))
             if first_at is not None and self._written_at > first_at:
                 return
+
+    def _scout_list(self, deposed: str | None) -> Steps:
+        if appends := self._appends:
+            yield partial(self._call_list, appends, appends.next_append)
+            if deposed:
+                read = partial(self._call_list, appends, appends.next_read)
+                self.spawn(f"list-probe-{deposed}", deposed, lambda _: iter([read]))
 
     def _probe(self, worker: Worker, within_s: float = SCOUT_S) -> Steps:
         """It has a session of its own, since the reader may wait for an answer that an election has swallowed."""
@@ -313,15 +323,15 @@ class RegisterWorkload(Workload):
             worker.sleep(pause_s)
             pause_s, reads = min(2 * pause_s, RECONNECT_PAUSE_S), reads + (worker.outcome == "fail")
 
-    def _append(self, appends: Appends, worker: Worker) -> Steps:
-        def step(caller: Caller) -> OpType:
-            invocation = self.operations.invoke(*appends.generate(worker.random), caller.host)
-            return self.operations.perform(invocation, partial(appends.invoke, caller.client, invocation.value))[0]
+    def _call_list(self, appends: Appends, choose: Callable[[], tuple[str, object]], caller: Caller) -> OpType:
+        invocation = self.operations.invoke(*choose(), caller.host)
+        return self.operations.perform(invocation, partial(appends.invoke, caller.client, invocation.value))[0]
 
+    def _append(self, appends: Appends, worker: Worker) -> Steps:
         while worker.await_membership():
             period_s = max(APPEND_PERIOD_S_MIN, APPEND_TURNS * self._periods_s()[0])
             worker.sleep(period_s - time.monotonic() % period_s)
-            yield step
+            yield partial(self._call_list, appends, partial(appends.generate, worker.random))
 
     def _periods_s(self) -> tuple[float, float]:
         """Seconds between the turns of all writers, and between those of one reader."""

@@ -63,9 +63,10 @@ _ERROR_NAMES = {
 }
 
 _SURELY_NOT_DONE = frozenset(
-    {-5, -6, -8, -13, -14, NO_NODE, -102, BAD_VERSION, NODE_EXISTS, -112, -114, -118, -119, -123, -127}
+    {-6, -8, -13, -14, NO_NODE, -102, BAD_VERSION, NODE_EXISTS, -112, -114, -118, -119, -123, -127}
 )
-"""Codes after which a request has changed nothing: the others (and codes not known here) leave it open."""
+"""Codes after which a request has changed nothing: the others (and codes not known here) leave it open.
+MarshallingError is among the others: `FinalRequestProcessor` sends it for any exception after it has applied one."""
 
 PING_XID, WATCH_XID = -2, -1
 REPLY_BYTES_MAX = 64 << 20

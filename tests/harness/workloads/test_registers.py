@@ -43,6 +43,9 @@ class Kept:
     def read_all(self, deadline_s: float) -> list[int]:
         return self.written
 
+    def append(self, key: int, value: int) -> list[int]:
+        return []
+
     def close(self) -> None:
         pass
 
@@ -184,6 +187,23 @@ def test_a_scout_stands_in_while_all_writers_wait_for_the_old_leader(tmp_path: P
         replicas.leader = "n2"
         until(lambda: len(ops_of(tmp_path, "create", "ok", "n2")) > 10)
         assert len(replicas.forwarded) == 3
+
+
+def test_a_new_leader_gets_an_append_which_the_old_one_is_asked_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registers, "APPEND_PERIOD_S_MIN", 1e9)  # the appenders never act
+    connect: Any = None
+    leaders = ["n1"]
+    with Writer(tmp_path / "history.jsonl") as history:
+        news = ClusterNews(leader=lambda: leaders[-1])
+        work = RegisterWorkload(HOSTS, Kept(), connect, recording(history), WorkloadOptions(), news, appends=True)
+        work.start()
+        leaders.append("n2")
+        until(lambda: work.operations.counts["read-list"])
+        assert work.stop()
+    (append,), (probe,) = ops_of(tmp_path, "append", "ok", "n2"), ops_of(tmp_path, "read-list", "invoke", "n1")
+    assert append.index < probe.index
 
 
 def test_a_read_of_the_new_leaders_first_value_waits_at_the_paused_leader(tmp_path: Path) -> None:

@@ -82,7 +82,9 @@ def test_an_error_code_that_says_so_is_failed_and_the_session_lives_on(pair: Pai
     assert client.get_data("/b") == b"x"
 
 
-@pytest.mark.parametrize("code", [-1, -4, -7, -999], ids=["SystemError", "ConnectionLoss", "OperationTimeout", "new"])
+@pytest.mark.parametrize(
+    "code", [-1, -4, -5, -7, -999], ids=["SystemError", "ConnectionLoss", "MarshallingError", "OperationTimeout", "new"]
+)
 def test_an_error_code_that_leaves_it_open_is_unknown_and_ends_the_session(pair: Pair, code: int) -> None:
     client, theirs = connected(pair)
     theirs.sendall(reply(1, code))
