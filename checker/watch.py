@@ -14,7 +14,7 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 1.  for a third of `detect_s` since the last step, and since a server last took a role;
 2.  for 1.2 times `detect_s` instead, if a fault has just started and the leader is still the same: the failure detector
     may be about to fire.  Likewise in full recovery, after which nobody is watching;
-3.  until a client's write was acknowledged under the new leader, or for `WRITE_WAIT_NS`;
+3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
 A group without a healthy majority needs no leader, so it is stable.  Beside something gray, any leader will do.
@@ -61,6 +61,8 @@ UNCLAIMED: Final = 2
 """A brief wait for a leader that the system does not promise, as a multiple of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """Longer than a client waits for a server that does not answer."""
+IN_FLIGHT_NS: Final = 50_000_000
+"""How long an acknowledgement may take to reach its client."""
 LAST: Final = FOREVER - 1
 """An instant after all ops so far, whatever their clock errors."""
 
@@ -218,8 +220,12 @@ class ConvergenceWatch(Watch):
         live = self._live
         if not self._is_calm(now_ns) or not all(_is_stable(group) and not _is_assumed(group) for group in groups):
             return False
-        is_unwritten = live.tried_at and live.written_at < live.elected_at and _has_leader(live.table.written)
+        is_unwritten = live.tried_at and live.written_at < self._changed_at() and _has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
+
+    def _changed_at(self) -> int:
+        """From when a write shows that the cluster serves as it is now.  One that was in flight at a step does not."""
+        return max(self._live.elected_at, self._live.step_at + IN_FLIGHT_NS)
 
     def _may_rest_leaderless(self, table: Table) -> bool:
         """Whether a brief wait will do.  Some systems promise no leader, and elect one only for a failover.
@@ -244,8 +250,8 @@ class ConvergenceWatch(Watch):
             return False
         if live.phase in RECOVERY_PHASES:
             return live.written_at < max(duty.since, now_ns - availability.recent_ns(run) // 2)
-        tried = (server for server, time in live.tried_at.items() if time >= duty.since)
-        return -FOREVER < live.written_at < duty.since and any(
+        tried = (server for server, time in live.tried_at.items() if time >= max(duty.since, live.written_at))
+        return -FOREVER < live.written_at < duty.since + IN_FLIGHT_NS and any(
             availability.must_serve(live.table.written, server, LAST) for server in tried
         )
 

@@ -264,12 +264,17 @@ def late_votes(script: Script) -> None:
     script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
     for _ in range(3):
         script.converge()
+        quiet = script.maybe(QUIET, "all")  # all logs are then equal, and anybody can win
+        script.sleep(0.3)
         old = script.start(("pause", *CRASH), "leader")
         candidate = script.on(LOOKING, ("hold",), "deaf")
         script.stop(old)
-        script.sleep(script.rng.uniform(0.8, 1.1))
+        script.sleep(0.2)
+        mute = script.start(("partition",), candidate, "mute")  # its next candidacy must get no votes
+        script.sleep(script.rng.uniform(0.6, 0.9))
         script.stop(candidate)
         script.sleep(0.3)
+        script.stop(mute, quiet)
 
 
 @scenario(Sign.HANDOVER)
@@ -314,8 +319,8 @@ def leaders_in_a_row(script: Script) -> None:
     slow = _slow_links(script, trip)
     leader = script.start(CUT, "leader")
     _write(script, leader, BRIEF)
-    # A new leader needs a round trip or two to find where a log differs, and only then sends its tail.
-    for trips in (0, *(script.rng.uniform(3, 5) for _ in range(script.rng.choice((1, 1, 2))))):
+    # A new leader needs up to three round trips to connect and find where a log differs, and only then sends its tail.
+    for trips in (0, *(script.rng.uniform(3, 7) for _ in range(script.rng.choice((1, 1, 2))))):
         successor = _cut_off_winner(script, trip, trips)
         script.stop(leader)
         leader = successor

@@ -140,6 +140,14 @@ def test_clients_get_time_for_a_write_under_the_new_leader(write_s: float, ends_
     assert ending(story, 2.0) == (CONVERGED, about(ends_s))
 
 
+def test_a_write_from_before_a_fault_does_not_show_that_the_same_leader_still_serves() -> None:
+    story = led()
+    story.create(1, at=1.0)
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2.0)
+    story.create(2, at=4.0)
+    assert ending(story, 2.0) == (CONVERGED, about(4.01))
+
+
 def test_without_a_majority_only_stepping_down_is_owed() -> None:
     story = led()
     story.fault("f1", "partition", cut("n1", "n2", "n3"), begin=2.0)
@@ -231,6 +239,7 @@ def test_a_report_waits_for_the_declaration_of_its_group_even_if_that_has_a_late
 def test_a_wait_lasts_until_a_change_is_decided_or_the_bound(listed_at: float, outcome: str, at: float) -> None:
     story = Changes()
     story.join("n4", at=2)
+    story.create(9, at=2.5)
     story.lists(FOUR, FOUR, at=listed_at)
     assert ending(story, 2.0) == (outcome, about(at))
 
@@ -239,6 +248,7 @@ def test_a_removed_server_that_boots_is_not_waited_for() -> None:
     story = Changes()
     story.remove("n1", at=2, remaining="n2 n3")
     story.started("n1", at=2.3)
+    story.create(9, at=2.5)
     assert ending(story, 2.0) == (CONVERGED, about(2.1 + DETECTED_S))
 
 

@@ -94,7 +94,7 @@ def test_a_scenario_is_one_function(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "restart-of-all" in names(draw(1, 3, 300.0))
 
 
-@pytest.mark.parametrize("limit_s", range(20, 60, 7))
+@pytest.mark.parametrize("limit_s", range(34, 74, 7))
 def test_a_storm_that_runs_out_of_time_ends_between_scenarios(limit_s: int) -> None:
     drawn = storm.draw(1, FULL, limit_s, chosen=["stale-voter", "leads-again"])
     cursor = ScheduleCursor(drawn)
