@@ -99,7 +99,8 @@ Captures = dict[str, str]
 Fill = Callable[[str, Callable[[str], str]], str]
 """Replaces the placeholders of a text, passing their values through a function that quotes them."""
 
-_BRACKET = re.compile(r"[{\[]")
+_BRACKET = re.compile(r"[{\[](?!(?<=\w\[)-?\d+\])")
+"""Where JSON may begin.  `errors[0]` in a traceback and `etcd[4711]` are none: they would match every negation."""
 _PLACEHOLDER = re.compile(r"\{[a-z]+\}")
 _DOUBLE_QUOTED = re.compile(r'[=!]=\s*"')
 _LITERAL = re.compile(r"'[^']*'|`[^`]*`")

@@ -252,6 +252,12 @@ def test_a_pause_is_no_time_in_which_polls_failed(tmp_path: Path) -> None:
 # ---- restarts --------------------------------------------------------------------------------------------------------
 
 
+def test_the_traceback_of_a_poll_does_not_end_a_boot(tmp_path: Path) -> None:
+    parser = system(tmp_path, POLL.replace("role == 'candidate'", "!leader")).server("n2").parser()
+    assert parse(parser, STARTED, answer("    raise exceptions[0]\nConnectionRefusedError: [Errno 111]")) == []
+    assert told(parser, answer("status[7]: {}")) == ["LOOKING"]
+
+
 def test_a_restarted_server_that_leads_is_up_whatever_ready_says(tmp_path: Path) -> None:
     """Otherwise its followers would be accused of having no leader.  But `init` may still run at the first start."""
     parser = system(tmp_path, 'ready = "false"', LOG).server("n2").parser()
