@@ -80,8 +80,10 @@ class Children:
         listening, accepted = sockets.serving()
         for process, inodes in held.items():
             if inodes & (listening | accepted) and len(self._watched) < CHILDREN_MAX:
-                program = os.path.basename(linux.program(process.pid) or "")
-                self._watched[process] = _Child(program, bool(inodes & listening), _open_pidfd(process.pid))
+                pidfd, program = _open_pidfd(process.pid), os.path.basename(linux.program(process.pid) or "")
+                self._watched[process] = _Child(program, bool(inodes & listening), pidfd)
+                if not program and not linux.alive(process):  # it ended during this scan, so its status may be lost
+                    self._forget(process)
 
     def _note_death(self, process: linux.Identity) -> None:
         child = self._watched[process]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.server import children
+from onethrone.nemesis.injector.server import children, sockets
 from onethrone.nemesis.injector.server.processes import ServerProcess, check_definition
 from tests.support.injectors import wait_for
 
@@ -98,3 +98,30 @@ def test_a_child_that_served_and_failed_is_reported_unless_the_server_exits_with
     finally:
         list(server.end("kill"))
     assert events.get("child-exited", {}).get("code") == (number if is_reported else None)
+
+
+def test_a_child_that_ends_during_the_scan_is_not_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A fork that writes a snapshot inherits the server's listener, and lives for milliseconds."""
+    serving = sockets.serving
+
+    def outlasting_the_child() -> object:
+        inodes = serving()
+        (tmp_path / "go").touch()
+        wait_for((tmp_path / "reaped").exists, "the child's end")
+        return inodes
+
+    monkeypatch.setattr(children, "SCAN_S", 0)
+    monkeypatch.setattr(sockets, "serving", outlasting_the_child)
+    argv = ["sh", "-c", '"$0" -Sc "$1"; : >reaped; exec sleep 600', sys.executable]
+    definition = {"argv": [*argv, CHILD.format(listens=True, number=0)], "cwd": str(tmp_path)}
+    events: list[str] = []
+    server = ServerProcess(str(tmp_path), check_definition(definition), lambda f, **_: events.append(f))
+    list(server.start())
+    try:
+        wait_for((tmp_path / "ready").exists, "the child's start")
+        server.check_children()
+        assert (tmp_path / "reaped").exists()
+        server.check_children()
+    finally:
+        list(server.end("kill"))
+    assert "child-exited" not in events
