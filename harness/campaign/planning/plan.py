@@ -343,7 +343,6 @@ def _without_old_keys(document: Document) -> Document:
     _, *targets = toml_document.system_tables(document)
     for table, key in (
         (document, "simulator"),
-        (document, "triggers"),
         (document.get("deadlines"), "seed_s"),
         (document.get("retention"), "failing_seeds"),
         *((target, "on") for target in targets),

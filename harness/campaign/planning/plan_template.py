@@ -108,7 +108,7 @@ max_notification_interval_ms = 1000
 # limit_s = 600.0                                             # the length of its runs, in place of that in [time]
 
 [time]                        # of a run on hosts
-# limit_s = 60.0              # warm-up, faults and recovery; by default 60, or what the system's bounds need
+# limit_s = 120.0             # warm-up, faults and recovery; by default 120, or what the system's bounds need
 # speedup = 10                # of each target's fast twin; 1: no twins; by default, what each system allows
 start_s = 60.0
 collect_s = 60.0
