@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.thresholds import Threshold, lowered
+from onethrone.harness.systems.thresholds import Threshold, in_release, lowered
 from onethrone.harness.systems.timeouts import marks
 
 KEY = "nemesis.low_thresholds"
@@ -23,8 +23,9 @@ def why_not(plan: Plan) -> str:
         return "[attach] takes servers as they are"
     if lowered(settings):
         return ""
-    if names := marks(settings, Threshold):
-        return f"your own settings decide {', '.join(names)}"
+    if marks(settings, Threshold):
+        names = ", ".join(in_release(settings))
+        return f"your own settings decide {names}" if names else "this release has no settings for snapshots or batches"
     if registry.is_compose(plan.system):
         return "the members have the thresholds of the Compose file, so lower them there"
     if registry.is_lease(plan.system) or plan.system in registry.names():

@@ -8,7 +8,7 @@ The rules:
 
 1.  A default of 0 stands for no limit, or for the release's own.  It is lowered like any other.
 2.  A threshold that the user has chosen stays: by its setting, or by an option of the same name in `flags` or `config`.
-3.  So does one whose lowest value contradicts the other settings.
+3.  So does one whose lowest value contradicts the other settings, or that the release does not have yet.
 
 >>> class Raft(SystemSettings, frozen=True):
 ...     snapshot_count: Annotated[int, Threshold(lowest=20)] = 10_000
@@ -28,6 +28,7 @@ import msgspec
 
 from onethrone.harness.systems import extra_options
 from onethrone.harness.systems.interface import SystemSettings
+from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.timeouts import marks
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
@@ -40,15 +41,27 @@ class Threshold:
 
     Attributes:
         lowest: A value that a few seconds of writes reach, and at which the system still keeps its promises.
+        since: The first release that has this threshold, to compare with the setting `version`.  Default: all.
     """
 
     lowest: int
+    since: str = ""
+
+
+def in_release(settings: SystemSettings) -> dict[str, Threshold]:
+    """By name, the thresholds that the release of these settings has.  A version without a number has all."""
+    version = str(getattr(settings, "version", "")).removeprefix("v")
+    return {
+        name: mark
+        for name, mark in marks(settings, Threshold).items()
+        if not version[:1].isdigit() or version_key(version) >= version_key(mark.since.removeprefix("v"))
+    }
 
 
 def lowered(settings: SystemSettings) -> dict[str, int]:
     """By the name of each threshold that can be lowered, its lowest value."""
     defaults, values = type(settings)(), {}
-    for name, mark in marks(settings, Threshold).items():
+    for name, mark in in_release(settings).items():
         own = getattr(settings, name)
         stays = own != getattr(defaults, name) or 0 < own <= mark.lowest or _is_extra_option(name, settings)
         if not stays and not msgspec.structs.replace(settings, **{name: mark.lowest}).problems():

@@ -63,7 +63,8 @@ BOOT_BOUND_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "shortest_timeouts", "lowest_thresholds", "snapshot_writes", "files", "membership"),
+    *("name", "boot_s", "settings", "shortest_timeouts", "files", "membership"),
+    *("lowest_thresholds", "thresholds_since", "snapshot_writes"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
@@ -80,7 +81,7 @@ def load_class(path: Path) -> type[System]:
 
     class FromFile(ComposeSystem):
         __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
-        Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.lowest_thresholds)
+        Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)

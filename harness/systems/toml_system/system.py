@@ -71,7 +71,7 @@ def load_class(path: Path) -> type[System]:
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
-    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.lowest_thresholds)
+    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
     # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
     already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
 
@@ -110,12 +110,12 @@ def load_class(path: Path) -> type[System]:
 
 
 def settings_class(
-    system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float], thresholds: Mapping[str, int]
+    system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float], thresholds: Mapping[str, Threshold]
 ) -> type[msgspec.Struct]:
     """The `Settings` of a file with this name, from its `settings`, `shortest_timeouts` and `lowest_thresholds`."""
     hints: dict[str, Any] = {name: type(default) for name, default in defaults.items()}
     hints |= {name: Annotated[hints[name], Timeout(shortest)] for name, shortest in timeouts.items()}
-    hints |= {name: Annotated[hints[name], Threshold(lowest)] for name, lowest in thresholds.items()}
+    hints |= {name: Annotated[hints[name], mark] for name, mark in thresholds.items()}
     fields = [(name, hints[name], default) for name, default in defaults.items()]
     return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace={"SYSTEM": system})
 

@@ -29,6 +29,7 @@ from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
+from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.placeholders import fill
 
@@ -275,6 +276,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The settings that `--speedup` divides, each with its shortest value (`harness.systems.timeouts`)."""
     lowest_thresholds: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings that `--low-thresholds` lowers, each with its lowest value (`harness.systems.thresholds`)."""
+    thresholds_since: str = ""
+    """The first `version` that has those settings.  Empty: all."""
     snapshot_writes: Annotated[int, Meta(ge=0)] = 0
     """How many writes a follower must miss before it needs a snapshot.  0: unknown."""
     programs: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -295,6 +298,11 @@ class SystemFile(msgspec.Struct, frozen=True):
     membership: MembershipTable | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def thresholds(self) -> dict[str, Threshold]:
+        """The marks for the settings in `lowest_thresholds`."""
+        return {name: Threshold(lowest, self.thresholds_since) for name, lowest in self.lowest_thresholds.items()}
 
     @property
     def poll_patterns(self) -> dict[str, Patterns]:
