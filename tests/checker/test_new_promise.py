@@ -76,7 +76,7 @@ def test_a_run_that_breaks_it_is_shrunk(copy: Path) -> None:
     assert re.search(r"Invalid: .* led in .*epoch", summary)
     command = "shrink results/latest --promise few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["promise"] == "few-epochs"
-    assert " led in epoch" in (copy / "small/story.txt").read_text()
+    assert re.search(r" led in .*epoch.* The promise few-epochs broke", (copy / "small/story.txt").read_text())
 
 
 def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:

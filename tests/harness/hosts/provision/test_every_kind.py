@@ -228,7 +228,7 @@ def test_servers_are_deployed_and_keep_their_promises(run: Path) -> None:
     assert not verdict.violations
     # On a busy machine, acts as short as these may end before the servers converge.
     undecided = {result.name for result in verdict.results if result.status in ("unknown", "not judged")}
-    assert undecided <= {"convergence", "availability"}
+    assert undecided - {"linearizable"} <= {"convergence", "availability"}  # our server has no lists
 
 
 def test_each_fault_has_evidence_and_is_undone(run: Path) -> None:
