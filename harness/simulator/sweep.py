@@ -39,6 +39,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.worker import make_processes
+from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
@@ -58,6 +59,16 @@ SILENCE_S = 20.0
 CANARY = "forgets-epoch"
 CANARY_FIRST, CANARY_EVERY = 3, 200
 """The canary runs on the first seeds of a sweep, and then at this interval."""
+CANARY_SCHEDULE = Schedule(
+    seed=0,
+    servers=3,
+    warm_up_s=1.0,
+    majority_at_s=10.0,
+    full_recovery_at_s=11.0,
+    duration_s=12.0,
+    faults=(Fault("f1", "kill", 2.0, 1.0, "leader"), Fault("f2", "kill", 7.0, 1.0, "all")),
+)
+"""The bug needs a restart, and a drawn storm may lack one that shows it."""
 
 
 class SweepSpec(NamedTuple):
@@ -255,10 +266,11 @@ class Sweep:
             pool.abandon()
         except DaskClusterGone as error:
             tally.problems.append(f"the cluster is gone: {error}")
+        else:
+            self._check_canary()  # a sweep that ended early is unknown anyway, and its canary may not have run
         finally:
             pool.close()
             tally.wall_s = time.monotonic() - started
-        self._check_canary()
         return tally
 
     def _check_canary(self) -> None:
@@ -273,7 +285,7 @@ class Sweep:
 
     def _batches(self) -> Iterator[Batch]:
         """The batches of the sweep, with the canary's among them."""
-        canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY)
+        canary = SweepSpec(CANARY_SCHEDULE.servers, CANARY_SCHEDULE, CANARY)
         for number in itertools.count():
             seeds = tuple(itertools.islice(self._seeds, BATCH if number >= self._workers else 1))
             if not seeds:

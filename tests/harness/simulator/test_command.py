@@ -172,7 +172,7 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
         finally:
             process.kill()
     assert process.returncode == 2
-    assert re.match(rb"Unknown: it was interrupted \([1-9]\d* seeds, ", output), output
+    assert re.match(rb"Unknown: it was interrupted \([1-9]\d* seeds?, ", output), output
     assert "Traceback" not in errors.read_text()
     _until(lambda: not _alive(process.pid))
 
