@@ -86,7 +86,12 @@ def test_what_a_run_saves_repeats_it_by_its_conditions_and_by_its_times(seed: in
     def events(wait: str) -> float:
         return recorded.waited_s[wait] if wait.endswith(".event") else 0.0
 
-    assert walk(parse(timed(recorded).to_json()), events)[0] == pytest.approx(times, abs=0.002)
+    repeat = walk(parse(timed(recorded).to_json()), events)[0]
+    for fault, fixed in zip(recorded.faults, timed(recorded).faults, strict=True):
+        if fault.has_own_timer:  # its host ends it, however late a wait makes our stop
+            assert fixed.for_s == fault.for_s
+            del repeat[f"stop {fault.id}"], times[f"stop {fault.id}"]
+    assert repeat == pytest.approx(times, abs=0.002)
 
 
 @pytest.mark.parametrize("wait_s", [0.0, 0.5, 2.0, 6.0])
