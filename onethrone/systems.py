@@ -81,10 +81,12 @@ from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
+    BurstLimits,
     ClientError,
     ClientNotStarted,
     Clients,
     Connect,
+    CostlyClients,
     ListClient,
     OperationFailed,
     OutcomeUnknown,
@@ -94,6 +96,7 @@ from onethrone.harness.workloads.interface import (
 
 __all__ = [
     "RAFT",
+    "BurstLimits",
     "CandidateReport",
     "CandidateTraits",
     "ClientError",
@@ -103,6 +106,7 @@ __all__ = [
     "Command",
     "ConfiguredServers",
     "Connect",
+    "CostlyClients",
     "DesignedExit",
     "Ensemble",
     "ErrorLimiter",

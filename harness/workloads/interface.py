@@ -194,7 +194,19 @@ class CostlyClients(Protocol):
     """`Clients` that start a process for each session or operation."""
 
     def burst_limits(self) -> BurstLimits:
-        """What a host can afford."""
+        """Limit the bursts of writes.
+
+        Returns:
+            The sessions and the rate that one host can afford.
+        """
 
     def connect_for_burst(self, connect: Connect, deadline_s: float) -> RegisterClient:
-        """Like `Clients.connect`, for a burst.  It never delays the other sessions."""
+        """Like `Clients.connect`, for a burst.  It never delays the other sessions.
+
+        Args:
+            connect: Opens a connection to the server.
+            deadline_s: Maximum seconds for each call of the session.
+
+        Returns:
+            The open session.
+        """
