@@ -380,11 +380,13 @@ def snapshot(script: Script) -> None:
 def power_cut_in_sync(script: Script) -> None:
     """The power fails everywhere while syncs wait, and the servers with the slow disks return first."""
     slow = script.rng.choice(("followers", "followers", "majority-with-leader"))
-    disks = script.start(("disk-slow",), slow, delay_ms=script.ms(script.rng.uniform(0.2, 0.4)))
-    script.maybe(LOAD, "leader", writers=2)
-    script.sleep(script.rng.uniform(0.5, 0.8))
+    sync = script.rng.uniform(0.15, 0.3)
+    disks = script.start(("disk-slow",), slow, delay_ms=script.ms(sync))
+    load = script.maybe(LOAD, "leader", writers=2)
+    script.sleep(sync * script.rng.uniform(4, 6))  # a write may queue behind one sync, and then need two
     first = script.start(("power-cut",), disks)
     script.start(("power-cut",), all_but(disks))
+    script.stop(load)
     script.sleep(0.3)
     script.stop(disks, first)
     script.converge()

@@ -47,6 +47,8 @@ ISOLATE = FaultTemplate("partition", "", "isolate")
 """What cuts the leader off during majority recovery."""
 BASIC = (scenarios.failover, scenarios.uncommitted_tail, scenarios.stale_voter, scenarios.power_cut_in_sync)
 """The scenarios that find the most common bugs."""
+OPENING = 3 * len(BASIC) // 2
+"""Number of rounds until each of those has had its turn.  Nothing overlaps them."""
 OVERLAP = 0.15
 """The probability that a scenario begins before the last one is over.  It spoils their aim, and finds other bugs."""
 SWARM = 4
@@ -158,7 +160,7 @@ def _rounds(script: Script, order: Iterator[Scenario], longest_s: float) -> Iter
         else:
             if current:
                 yield Round(current, gap_s)
-            current, misses, is_open = faults, 0, may_overlap and number > len(BASIC)
+            current, misses, is_open = faults, 0, may_overlap and number > OPENING
     yield Round(current, gap_s)
 
 
