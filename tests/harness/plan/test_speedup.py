@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -13,7 +12,7 @@ from onethrone.harness.plan import checks, speedup
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.options import BoundsPlan, Options
-from onethrone.harness.plan.schema import Plan, ensemble_of, settings_of, system_of
+from onethrone.harness.plan.schema import ensemble_of, settings_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import releases
@@ -21,6 +20,7 @@ from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from tests.harness.plan.planning import planned, run_op
 from tests.support.paths import ROOT
 
 LEASES = ROOT / "examples" / "leases"
@@ -30,16 +30,6 @@ detect_s = "{2 * election_ms}ms"
 patterns = { leads = "leading (?P<epoch>.+)" }
 settings = { election_ms = 1000, retry_s = 2, port = 7000, mode = "a" }
 """
-
-
-def planned(**options: Any) -> Plan:
-    given: Options = {"system": "etcd", **options}  # type: ignore[typeddict-item]
-    with ExitStack() as resources:
-        return plan_of(given, resources, dry_run=True)[0]
-
-
-def run_op(plan: Plan) -> dict[str, Any]:
-    return run_schedule.run_op_value(plan, system_of(plan), ensemble_of(plan))
 
 
 def thing(folder: Path, timeouts: str) -> str:

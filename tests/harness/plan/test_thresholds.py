@@ -12,7 +12,7 @@ from onethrone.harness.plan import thresholds
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import low_thresholds, system_of
-from tests.harness.plan.test_speedup import planned, run_op
+from tests.harness.plan.planning import planned, run_op
 
 THING = """
 start = "exec thing --every {every} --batch {batch}"

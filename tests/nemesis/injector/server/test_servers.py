@@ -148,6 +148,7 @@ while True: time.sleep(60)
         (*_, stopped), (*_, read) = one.seen.named("n1", "stopped"), one.seen.named("n1", "stored")
         assert read["host_time"] >= stopped["host_time"]
         assert {path: base64.b64decode(text) for path, text in read["files"].items()} == {state_file: b"\xff1" * lives}
+    wait_for(partial(wrote, 3), "it has written")
     one.sh("n1", f"rm -r {DIRECTORY}/kept")
 
 
