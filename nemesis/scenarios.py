@@ -62,6 +62,8 @@ BRIEF = 0.15
 """The timeouts for which a server is down that restarts at once."""
 REACTION_S = 0.04
 """About how long a fault takes to follow its event on a busy machine."""
+TRIP_MAX_S = 0.2
+"""The longest delay under which servers must connect.  Their handshakes have deadlines that need not scale."""
 STEP_DOWN = ("step-down",)
 SILENT_CUT = ("partition", "refuse")
 """A refusal would end a request at once."""
@@ -543,7 +545,8 @@ def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS
 
 def _trip(script: Script) -> float:
     """A delay in timeouts: longer than a fault takes to follow its event, if elections can still succeed with that."""
-    return min(0.17, max(script.rng.uniform(0.06, 0.1), REACTION_S / script.context.detect_s))
+    detect_s = script.context.detect_s
+    return min(0.17, TRIP_MAX_S / detect_s, max(script.rng.uniform(0.06, 0.1), REACTION_S / detect_s))
 
 
 def _slow_links(script: Script, timeouts: float) -> str:

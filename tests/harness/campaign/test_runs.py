@@ -43,6 +43,9 @@ pytestmark = pytest.mark.slow
 
 KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 
+SAVED = QUICK + '[fault_sets]\ncrashes = ["kill"]\n'
+"""A saved plan lists its fault sets."""
+
 
 @pytest.fixture(scope="module", autouse=True)
 def without_hosts() -> Iterator[None]:
@@ -313,7 +316,7 @@ def test_bad_words_are_refused_in_one_line(
     begun.mkdir()
     (begun / "campaign.toml").write_text(QUICK)
     (begun / "campaign.jsonl").write_text('{"at":1,"what":"session","kinds":{}}\n')
-    (changed / "campaign.toml").write_text(QUICK)
+    (changed / "campaign.toml").write_text(SAVED)
     (changed / "campaign.jsonl").write_text(
         '{"at":1,"what":"session","kinds":{}}\n{"at":2,"what":"count","id":"s1","runs":{}}\n'
     )
@@ -328,7 +331,7 @@ def test_an_emptied_journal_is_not_gone_on_with_where_there_are_results(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], left: str, what: str, text: str
 ) -> None:
     (tmp_path / "runs").mkdir()
-    (tmp_path / "campaign.toml").write_text(QUICK)
+    (tmp_path / "campaign.toml").write_text(SAVED)
     (tmp_path / "campaign.jsonl").write_text(text)
     (tmp_path / left).parent.mkdir(exist_ok=True)
     (tmp_path / left).write_text("dear")

@@ -34,7 +34,7 @@ def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
 
 def servers_in_use(history: Path) -> list[str]:
     """The server of each writer that has a session."""
-    last = {op.process: op for op in read(history) if op.f == "create"}
+    last = {op.server: op for op in read(history) if op.f == "create"}
     return [op.server for op in last.values() if op.server and op.type in ("invoke", "ok")]
 
 
