@@ -38,7 +38,7 @@ def among_servers(table: Table) -> int:
     deposed: dict[int, frozenset[str]] = {}  # by the time at which a healthy majority next has a leader
     for fault in table.faults:
         before = leaders(table).at(fault.since - 1) or leaders(table).at(fault.since)
-        if not (fault.value.effects or fault.value.cuts_clients):  # a request, such as to step down
+        if fault.is_request:
             time = settled.first_from(fault.since)
             deposed[time] = deposed.get(time, NOBODY) - before
         elif fault.started and fault.disturbs_servers and sizes.large_effects(table.root, fault):

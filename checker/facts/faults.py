@@ -87,6 +87,11 @@ class Fault:
         """Whether it has an effect on a server or link.  A request, such as to step down, has none."""
         return any(fact.kind in EFFECTS for fact in self.effects)
 
+    @property
+    def is_request(self) -> bool:
+        """Whether it only asks something of a server, such as to step down."""
+        return not (self.value.effects or self.value.cuts_clients)
+
     @cached_property
     def met_nothing(self) -> bool:
         """Whether its hosts say that it met no packet, sync or lookup, and it has no other effect."""

@@ -144,7 +144,7 @@ def _met(table: Table) -> Intervals:
 
 def _handovers(table: Table) -> Iterator[int]:
     """Applies rule 5: yields when a leader gave way to a request, in ns."""
-    for request in (fault for fault in table.faults if not fault.effects and not fault.met_nothing):
+    for request in (fault for fault in table.faults if fault.is_request):
         first, answer = request.steps[0]
         deadline = (answer or first).time + table.run.detection_ns
         for host in request.value.hosts:

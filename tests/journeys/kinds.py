@@ -77,6 +77,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "shrunk": shrunk,
     "real system": partial(unpack, "real-system"),
     "fast": partial(unpack, "fast"),
+    "scenario, low thresholds": partial(unpack, "scenario"),
     "many groups": partial(unpack, "many-groups"),
     "changed members": partial(unpack, "changed-members"),
     "TOML system": partial(unpack, "toml-system"),

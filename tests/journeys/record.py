@@ -138,6 +138,11 @@ def fast() -> None:
     _run("--system pysyncobj@0.3.14 --speedup 5 --seed 1", 1)
 
 
+def scenario() -> None:
+    plan = '[nemesis]\nscenarios = ["stale-voter"]\n'
+    _run("--system pysyncobj@0.3.14 --low-thresholds --seed 1 --time-limit 30", 1, plan)
+
+
 def many_groups() -> None:
     _run("--system nats@2.12.3 --set streams=2 --kinds step-down,stop --seed 1", 1)
 
@@ -221,6 +226,7 @@ RECORDINGS = {
         interrupted,
         real_system,
         fast,
+        scenario,
         many_groups,
         changed_members,
         toml_system,

@@ -64,6 +64,20 @@ def test_every_scenario_comes_once_before_any_comes_twice_and_some_overlap() -> 
     assert sum(entry.begins_round for entry in entries(drawn)) < len(names(drawn))
 
 
+def test_no_overlap_spoils_the_basic_scenarios_or_a_wait_for_an_event(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storm, "OVERLAP", 1.0)
+    drawn = storm.draw(1, FULL, 600.0)
+    alone = {entry.fault.scenario for entry in entries(drawn) if entry.begins_round and entry.fault}
+    overlapping = [fault for fault in drawn.faults if fault.scenario not in {"", *alone}]
+    assert min(int(fault.scenario.partition(".")[2]) for fault in overlapping) > len(storm.BASIC) + 2
+    assert not any(fault.when and fault.when.blocks for fault in overlapping)
+
+
+def test_servers_with_long_timeouts_can_still_shake_hands_when_they_restart() -> None:
+    faults = SCENARIOS["stale-voter"].draw(Script(random.Random(1), FULL._replace(detect_s=9.0)))
+    assert [fault.params["delay_ms"] for fault in faults if fault.kind == "delay"] == [200]
+
+
 def test_chosen_scenarios_have_random_faults_of_few_kinds_which_vary() -> None:
     storms = [storm.draw(seed, FULL, chosen=["random-faults"]) for seed in range(5)]
     swarms = {frozenset(fault.kind for fault in one.faults if not KINDS[fault.kind].deposing) for one in storms}

@@ -174,6 +174,15 @@ def test_a_leader_may_fall_as_often_as_it_is_asked_to(asked: str, falls: bool, s
     assert refereed(story, tmp_path) == status
 
 
+def test_a_harmless_fault_is_no_request_to_step_down(tmp_path: Path) -> None:
+    story = refuse(serving((10, 20), leader_reads=True), range(11, 20, 2), "n3", took_s=0.55)
+    for at in range(11, 20, 2):
+        story.fault(f"f{at}", "clock", [{"clock": ["n3"]}], at + 0.45, at + 0.7, hosts=["n3"], runs_ordinarily=True)
+        story.state("n3", at=at + 0.5)
+        story.elect("n3", epoch=at, at=at + 0.6)
+    assert refereed(story, tmp_path) == "invalid"
+
+
 def test_a_burst_excuses_nothing_even_while_its_start_fails(tmp_path: Path) -> None:
     story = refusing()
     for kind, at in (("invoke", 11), ("fail", 19)):

@@ -240,7 +240,9 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
 
 def _handovers(case: Case) -> Iterator[int]:
     """When a leader reported something else, soon after it was asked to."""
-    for fault in (fault for fault in faults(case) if not (fault.effects or fault.met_nothing)):
+    for fault in (
+        fault for fault in faults(case) if not (fault.value.get("effects") or fault.value.get("cuts_clients"))
+    ):
         asked, answer = fault.steps[0]
         for host in fault.value.get("hosts", ()):
             for old, new in pairwise(case.those(*LIFE, by=host)):

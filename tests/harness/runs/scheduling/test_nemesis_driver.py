@@ -95,6 +95,18 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
         assert steps(ops, fault) == ["invoke start", "ok start", "invoke stop", "ok stop"]
 
 
+def test_a_burst_of_a_scenario_waits_for_the_cut_before_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def slowly(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        time.sleep(0.1)
+        return yes(orders)
+
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.ANSWER_WAIT_S", DEADLINE_S)
+    cut = Fault("f1", "partition", 0.0, 0.1, "n1", "isolate", scenario="uncommitted-tail.1")
+    burst = Fault("f2", "load", 0.002, 0.1, "n1", params={"writers": 2}, scenario=cut.scenario)
+    ops, _ = conducted(tmp_path / "history.jsonl", slowly, cut, burst)
+    assert [(op.f, op.type) for op in ops[:3]] == [("partition", "invoke"), ("partition", "ok"), ("load", "invoke")]
+
+
 def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp_path: Path) -> None:
     """Hosts may have done it, and nobody knows."""
 
