@@ -17,7 +17,8 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery.
 
-A group without a healthy majority needs no leader, so it is stable.  Beside something gray, any leader will do.
+A group without a healthy majority needs no leader, so it is stable.  If it only has poor links, it first gets
+`SLOW_ELECTION` to elect one all the same.  Beside something gray, any leader will do.
 A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
 Otherwise the wait ends as `BOUND`.  It always ends: at the latest after the bound for booting and four times the longer
 of the other two.  The allowance for wrong names (`checker.facts.names`) comes on top of all these times.
@@ -59,6 +60,8 @@ DETECTED: Final = 1.2
 """The times of rules 1 and 2, as multiples of `detect_s`."""
 UNCLAIMED: Final = 2
 """A brief wait for a leader that the system does not promise, as a multiple of `detect_s`."""
+SLOW_ELECTION: Final = 4
+"""The same for a leader that nobody can promise, since the links are slow or lossy."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """Longer than a client waits for a server that does not answer."""
 IN_FLIGHT_NS: Final = 50_000_000
@@ -220,6 +223,8 @@ class ConvergenceWatch(Watch):
         live = self._live
         if not self._is_calm(now_ns) or not all(_is_stable(group) and not _is_assumed(group) for group in groups):
             return False
+        if now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and any(map(_may_elect_slowly, groups)):
+            return False
         is_unwritten = live.tried_at and live.written_at < self._changed_at() and _has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
@@ -327,6 +332,12 @@ def _booted_at(table: Table) -> int:
 
 def _has_leader(table: Table) -> bool:
     return bool(conditions(table, "sure").at(LAST).leaders(parties(table, "may").at(LAST)))
+
+
+def _may_elect_slowly(table: Table) -> bool:
+    """Whether the group has no leader, and would have a healthy majority with better links."""
+    now = conditions(table, "sure").at(LAST)
+    return bool(now.without(fact for fact in now.facts if fact.kind == "degraded").majority) and not _has_leader(table)
 
 
 def _is_assumed(table: Table) -> bool:

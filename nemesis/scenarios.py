@@ -546,7 +546,7 @@ def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS
 def _trip(script: Script) -> float:
     """A delay in timeouts: longer than a fault takes to follow its event, if elections can still succeed with that."""
     detect_s = script.context.detect_s
-    return min(0.17, TRIP_MAX_S / detect_s, max(script.rng.uniform(0.06, 0.1), REACTION_S / detect_s))
+    return min(0.17, TRIP_MAX_S / detect_s, max(script.rng.uniform(0.04, 0.08), REACTION_S / detect_s))
 
 
 def _slow_links(script: Script, timeouts: float) -> str:

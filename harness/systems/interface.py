@@ -263,7 +263,8 @@ class Timing:
     Attributes:
         detect_s: Until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force an
             election last longer than this.
-        detection_s: The shortest silence that can trip the failure detector.  Defaults to `detect_s`.
+        detection_s: The shortest silence that can trip the failure detector.  Defaults to half of `detect_s`, since
+            Raft draws its timeouts between one and two times a setting.
         typical_boot_s: How long a server typically takes to start, if that is long.  A time limit has to leave room
             for that after a burst.
         boot_bound_s: The maximum from a server's start to its first `StateReport`, even on a busy host with no peer in
@@ -289,7 +290,7 @@ class Timing:
     @property
     def silence_s(self) -> float:
         """`detection_s`, or its default."""
-        return self.detection_s or self.detect_s
+        return self.detection_s or self.detect_s / 2
 
 
 @synonyms.with_terms

@@ -34,6 +34,13 @@ def test_a_leader_that_is_cut_off_is_answered_when_the_others_have_a_new_one_and
     assert ending(leader_cut_off(), 2.0) == (CONVERGED, about(3.05 + STABLE_S))
 
 
+@pytest.mark.parametrize(("elected_s", "end_s"), [(3.5, 3.55 + STABLE_S), (None, 2.02 + 4 * DETECT_S)])
+def test_an_election_on_slow_links_gets_its_time_but_no_bound(elected_s: float | None, end_s: float) -> None:
+    story = leader_cut_off(elected_s=elected_s, known_limits=[])
+    story.fault("slow", "delay", [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}], begin=1.9)
+    assert ending(story, 2.0) == (CONVERGED, about(end_s))
+
+
 def test_a_leader_that_falls_at_once_has_not_stayed() -> None:
     story = leader_cut_off()
     story.state("n2", at=3.15)

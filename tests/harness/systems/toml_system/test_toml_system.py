@@ -207,7 +207,7 @@ def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
 def test_what_the_file_does_not_claim_is_not_judged(tmp_path: Path) -> None:
     system = load_system(tmp_path, f'name = "thing"\n{THING}[claims]\nunique-leader = "always"\nconvergence = "10s"\n')
     value = run_value("thing", 1, system, Ensemble(NODES))
-    assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 5.0}
+    assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 2.5}
     assert {"stepping-down", "votes", "stored", "epochs", "durability"} <= set(value["unjudged"])
     assert not {"unique-leader", "convergence"} & set(value["unjudged"])
     assert value["why"]["votes"] == "thing does not claim it"
