@@ -445,11 +445,17 @@ def wrong_name(script: Script) -> None:
 
 @scenario(Sign.MEMBER_CHANGE, introduces=MEMBER_KINDS)
 def member_change(script: Script) -> None:
-    """A server joins or leaves, and a fault strikes while that change is under way."""
+    """A server joins or leaves while a fault strikes. An even number of voters is then split in half."""
     if not (faults := script.members.next()):
         raise Impossible(MEMBER_KINDS)
     for fault in faults:
         script.add(fault)
+    half, is_odd = divmod(script.members.voters, 2)
+    if script.available(CUT) and not is_odd:
+        script.sleep(seconds=max(fault.at_s + (fault.for_s or 0) for fault in faults))
+        script.converge()
+        script.start(CUT, _leader_and(half - 1, "follower"), "split")
+        _write(script, "all", 3, writers=1)
 
 
 @scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBER_KINDS)

@@ -62,6 +62,12 @@ def test_only_both_overlapping_removals_give_the_cut_off_leader_a_majority(serve
         assert (removal.fault.kind, removal.fault.params["via"], removal.hosts[0] in side) == (REMOVE, "n2", False)
 
 
+def test_an_even_number_of_voters_is_split_in_half() -> None:
+    faults = drawn(1, kinds=[ADD, "partition"], chosen=["member-change"]).faults
+    splits = [(f.scenario, f.targets) for f in faults if f.shape == "split" and f.scenario.startswith("member-change")]
+    assert splits == [("member-change.1", "leader, follower")]  # of four voters, and not of five
+
+
 def test_a_leader_that_cannot_be_removed_is_not_drawn() -> None:
     assert "leader" not in {fault.targets for fault in changes_of(drawn(1, changes=Changes(removes_leader=False)))}
     assert "leader" in {fault.targets for fault in changes_of(drawn(1))}
