@@ -657,6 +657,8 @@ class PowerCutAction(Action):
         fault_id, server = request["fault"], self.host.server(request)
         is_resting = server.syncs is None and server.definition.get("syncs")  # it has not joined yet, or has left
         supervisor = None if is_resting else self._supervisor(request)
+        if supervisor and server.sync_faults:  # a held sync would complete even though its server is stopped
+            yield from supervisor.ask("power-off")
         server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
         server.tree.signal(signal.SIGSTOP)
         verified = set_net(self.host, fault_id, net.NetFault({}, isolate=True))

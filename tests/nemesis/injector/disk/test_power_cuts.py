@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -64,6 +65,18 @@ def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_cut_is_durable(trial
     run(trial, "write('vote', b'2')")
     assert trial.cut() == {"lost_bytes": 1, "lost_files": 1, "files": ["vote"]}
     assert files_in(trial.data) == {"log": b"a", "vote": b"1"}
+
+
+@pytest.mark.parametrize(("has_power", "lost_bytes"), [(True, 0), (False, 2)])
+def test_no_held_sync_completes_once_the_power_is_off(trial: Trial, has_power: bool, lost_bytes: int) -> None:
+    run(trial, "os.fsync(write('log', b'a'))")
+    trial.ask("begin", fault="slow", delay_ms=600_000)
+    trial.start(sys.executable, "-S", "-c", SCRIPT.format("os.fsync(write('log', b'bb'))"))
+    wait_for(lambda: trial.ask("held")["threads"], "its sync is held")
+    if not has_power:
+        trial.ask("power-off")
+    trial.ask("end", fault="slow")
+    assert trial.cut()["lost_bytes"] == lost_bytes
 
 
 def test_a_cut_spares_what_the_run_counts_as_synced_and_what_is_not_its_own(trial: Trial, tmp_path: Path) -> None:
