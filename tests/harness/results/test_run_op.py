@@ -111,7 +111,7 @@ def test_without_clients_durability_is_not_judged() -> None:
     value = run_value("x", 0, system, THREE)
     assert value["unjudged"] == ["stepping-down", "durability", "availability", "catch-up"]
     assert value["why"]["durability"] == "claimless has no client that could write and read"
-    assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 1.0}
+    assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 0.5}
 
 
 def test_a_system_that_states_no_bound_is_refused() -> None:

@@ -69,7 +69,7 @@ def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(t
     assert result["valid"] is False
     assert "unique-leader" in result["summary"]
     bounds = next(iter(read(Path(result["run"])))).value["bounds"]
-    assert bounds == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 1.2}
+    assert bounds == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 0.6}
 
 
 def test_a_mistake_in_a_plug_in_ends_the_run_with_a_verdict_that_names_it(tmp_path: Path) -> None:
