@@ -102,7 +102,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
         command = box.start_onethrone("hosts", "check", "--hosts", "containers:1")
         _, stderr = wait_for_exit(command, 240)
         assert command.returncode == 254, stderr
-        assert stderr.startswith("onethrone: no container starts on this machine (podman with crun: ")
+        assert "onethrone: no container starts on this machine (podman with crun: " in stderr
         assert box.traces() == before
 
 

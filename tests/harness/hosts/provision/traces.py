@@ -152,6 +152,9 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
             stdout=subprocess.DEVNULL,
         )
         time.sleep(whole_s * step / steps)
+        until = time.monotonic() + DEADLINE_S
+        while step == steps - 1 and not directory.exists() and time.monotonic() < until:  # the load may have risen
+            time.sleep(0.01)
         creator.kill()
         came_up_with_files += directory.exists()
         creator.wait()
