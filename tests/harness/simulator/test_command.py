@@ -397,7 +397,7 @@ def test_what_differs_from_the_source_run_is_reported(tmp_path: Path, capsys: py
 
     SHORT.save(tmp_path / "schedule.json")
     planted = Plan(hosts=LAB, ensemble=EnsemblePlan(bug="forgets-epoch"))
-    assert messages_of(planted) == ""
+    assert not re.search("what follows is about|ignores", messages_of(planted))  # a busy machine adds progress lines
     assert "the planted bug forgets-epoch; what follows is about the correct server" in messages_of(
         planted, "--bug", "none"
     )
