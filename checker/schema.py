@@ -186,6 +186,28 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         return min(self.duration_ns // 4, 10**9)
 
 
+class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """How a primary is replaced, if its replicas do not vote (docs/judging.md, "Primaries")."""
+
+    deciders: tuple[str, ...] = ()
+    """The servers of the store, or the Sentinels: services by name, and members by host.  None: they are out of reach
+    of the run's faults."""
+    quorum: Count = 0
+    """How many deciders must agree, if that is more than a majority."""
+    ineligible: tuple[str, ...] = ()
+    """The members that the settings never promote, by host."""
+    holds_lock: bool = False
+    """Whether the deciders are a store, and a primary steps down when it cannot renew its lock there."""
+    failsafe: bool = False
+    """Whether it stays all the same while it reaches every replica."""
+    replicas_required: Count = 0
+    """How many replicas a primary must reach to acknowledge a write."""
+    loss_setting: str = ""
+    """The setting that would limit lost writes, such as "synchronous_mode_strict"; for messages."""
+    fencing_setting: str = ""
+    """The setting that would limit the time with two primaries; for messages."""
+
+
 class KnownLimit(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A gray fault that a system is known not to survive (docs/judging.md, "Known limits").  All fields must match."""
 
@@ -269,6 +291,8 @@ class RunOp(msgspec.Struct):
     """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
     lease: LeaseTerms | None = None
     """None unless candidates compete for a lease."""
+    replication: Replication | None = None
+    """None unless the members are a primary and its replicas, whose failover others decide."""
     libraries: dict[str, str] = {}
     """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
     promises: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = {}
@@ -363,6 +387,13 @@ class RunOp(msgspec.Struct):
     def candidates(self) -> list[str]:
         """The hosts that compete for the lease, in the order of their sids."""
         return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
+
+    @property
+    def deciders(self) -> list[str]:
+        """The hosts that decide the failover of a primary, in the order of their sids."""
+        names = self.replication.deciders if self.replication else ()
+        services = [host for host, service in self.services.items() if service.name in names]
+        return sorted([*services, *(host for host in self.ensemble if host in names)], key=self.sid)
 
     def at_fast_bounds(self) -> RunOp:
         """Returns the run as if its divided timeouts were the user's own settings."""

@@ -84,6 +84,7 @@ def run_value(
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),
         **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
+        **({"replication": msgspec.to_builtins(profile.replication)} if profile.replication else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
         "unjudged": [promise for promise in reported if not catalog.is_opt_in(promise)],
         **({"claimed": claimed} if claimed else {}),

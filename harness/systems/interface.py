@@ -35,7 +35,7 @@ import msgspec
 
 from onethrone.checker import synonyms
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members
+from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members, Replication
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
@@ -401,6 +401,7 @@ class Profile:
         fixed_hosts: The number of hosts that it needs, if no other number will do.
         assumptions: What was assumed about the system, one sentence each.  A run shows them first.
         lease: The lease for which `candidates` compete.  None if the servers elect a leader among themselves.
+        replication: How a primary is replaced, if a store or Sentinels decide that.  None if the servers vote.
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
         services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
@@ -426,6 +427,7 @@ class Profile:
     fixed_hosts: int = 0
     assumptions: Sequence[str] = ()
     lease: LeaseTerms | None = None
+    replication: Replication | None = None
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
     services: Sequence[ServerSpec] = ()

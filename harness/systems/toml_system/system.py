@@ -206,6 +206,7 @@ class TomlSystem:
             ),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
+            replication=file.replication,
             settings=settings,
             ports=tuple(ports),
             client_port=file.as_store.port or next(iter(file.ports), 0),

@@ -25,7 +25,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.schema import KnownLimit, LookupTimes
+from onethrone.checker.schema import KnownLimit, LookupTimes, Replication
 from onethrone.checker.vocabulary import Word
 from onethrone.harness.common import durations
 from onethrone.harness.systems.interface import BOOT_BOUND_S, DesignedExit, Port
@@ -296,6 +296,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
     membership: MembershipTable | None = None
+    replication: Replication | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 
