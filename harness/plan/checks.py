@@ -6,6 +6,7 @@ from several keys, or from the system under test, has a function here.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -32,6 +33,8 @@ from onethrone.nemesis.scenarios import SCENARIOS
 Server = TypeVar("Server", str, int)
 
 MIN_PARTICIPANTS = 3
+MIN_REPLICATED = 2
+"""A primary and one replica are enough, since others decide the failover."""
 """Two participants tolerate no failure, so there is nothing that a nemesis could leave running."""
 
 MAX_PATH = 60
@@ -78,7 +81,9 @@ def problems(plan: Plan) -> list[Problem]:
         besides = f", besides {plural(plan.hosts.spares, 'spare host')}" if plan.hosts.spares else ""
         result += [
             Problem("ensemble" if key else "", key, message + ("" if key else besides))
-            for key, message in voter_problems(members, ensemble.observers, ensemble.groups, ensemble.weights)
+            for key, message in voter_problems(
+                members, ensemble.observers, ensemble.groups, ensemble.weights, fewest_members(plan)
+            )
             if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
     result += [*_attach_problems(plan), *_compose_problems(plan)]
@@ -90,6 +95,14 @@ def problems(plan: Plan) -> list[Problem]:
     conformance.check_profile(system)
     # Servers cannot be described with invalid settings.
     return [*result, *(_settings_problems(plan) or _server_problems(system, plan)), *_system_problems(system, plan)]
+
+
+def fewest_members(plan: Plan) -> int:
+    """How many servers with a vote the plan's system needs."""
+    with contextlib.suppress(UsageError):  # reported as a problem of the system
+        if system_of(plan).profile().replication:
+            return MIN_REPLICATED
+    return MIN_PARTICIPANTS
 
 
 def _encoding_problems(plan: Plan) -> Iterator[Problem]:
@@ -169,6 +182,7 @@ def voter_problems(
     observers: Collection[Server],
     groups: Sequence[Sequence[Server]],
     weights: Mapping[Server, int],
+    fewest: int = MIN_PARTICIPANTS,
 ) -> Iterator[tuple[str, str]]:
     """What is wrong with who votes: the key that it is about ("" for none), and why.  Servers are hosts, or sids."""
     voters = [server for server in servers if server not in observers]
@@ -177,10 +191,10 @@ def voter_problems(
         yield from (
             (key, f"{_server_name(server)} is not one of the servers") for server in listed if server not in servers
         )
-    if servers and len(voters) < MIN_PARTICIPANTS:
+    if servers and len(voters) < fewest:
         yield (
             "",
-            f"an election needs at least {MIN_PARTICIPANTS} participants, and "
+            f"an election needs at least {fewest} participants, and "
             f"{plural(len(voters), 'server has', 'servers have')} a vote",
         )
     if groups and sorted(grouped) != sorted(voters):

@@ -120,7 +120,8 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
         yield f"{spec.text} is made on this machine{spares}, and removed at the end."
     for service in () if plan.attach.enabled else system.profile().services:
-        what = f"the image {service.container.image}" if service.container else _one_line(service.argv)
+        command = " ".join(service.shell_commands.get("start", "").split()) or _one_line(service.argv)
+        what = f"the image {service.container.image}" if service.container else command
         yield f"One more host runs the service {service.startup.name}, which no fault hits: {what}"
     for name in ensemble.nodes:
         yield f"{name}:"

@@ -54,8 +54,10 @@ _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
 _FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
 _RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SystemSettings`
-_NUMBERS = ("ports", "port", "stores", "snapshot_writes")
+_NUMBERS = ("ports", "port", "stores", "snapshot_writes", "count", "quorum", "replicas_required")
 """Keys that take whole numbers, which a file writes in quotes if they come from a setting."""
+_FLAGS = ("holds_lock", "failsafe")
+"""The same for true or false."""
 _DEPTH_MAX = 8
 """No key of the format is nested deeper."""
 _SIMILAR = 0.75
@@ -113,6 +115,8 @@ def with_settings(
         if isinstance(value, str):
             text = _FORMULA.sub(lambda match: _evaluate(match[1], settings) or match[0], value)
             text = fill(text, values)
+            if key in _FLAGS and text != value and text in ("true", "false"):
+                return text == "true"
             return int(text) if key in _NUMBERS and text != value and re.fullmatch("[0-9]{1,18}", text) else text
         if isinstance(value, list) and depth < _DEPTH_MAX:
             return [filled(key, item, depth + 1) for item in value]
@@ -144,8 +148,9 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
 
     They are not errors, because awk, jq and Python use the same notation.
     """
+    services = [*document["services"], "servers"] if isinstance(document.get("services"), dict) else ()
     for path, text in _texts(document, ()):
-        known = [*settings, *BUILT_IN, *(OF_MEMBER if path[0] == "membership" else ())]
+        known = [*settings, *services, *BUILT_IN, *(OF_MEMBER if path[0] == "membership" else ())]
         known += ["key"] if path == ("clients", "append") else []
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)

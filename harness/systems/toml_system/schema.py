@@ -30,7 +30,16 @@ from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
-from onethrone.harness.systems.toml_system import claims, images, membership, patterns, placeholders, programs, sources
+from onethrone.harness.systems.toml_system import (
+    claims,
+    images,
+    membership,
+    patterns,
+    placeholders,
+    programs,
+    services,
+    sources,
+)
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
@@ -88,6 +97,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         name=system.name or path.stem,
         files=sources.decode(system.files, path, problems),
         programs=programs.decode(system.programs, path, problems),
+        services=services.decode(system.services, problems),
         events=decode_events(system.events, problems),
         claims={synonyms.resolve(name, catalog.promises()): claim for name, claim in system.claims.items()},
     )
@@ -215,6 +225,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from null_characters({"": system, **tables})
     yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
+    yield from services.problems(system)
     for table in system.exits:
         try:
             table.designed_exit()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
@@ -12,6 +12,7 @@ from typing import Annotated, Any, Protocol, TypeVar
 
 import msgspec
 
+from onethrone.checker.schema import Replication
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -30,12 +31,14 @@ from onethrone.harness.systems.interface import (
     Program,
     ServerPort,
     ServerSpec,
+    Startup,
     System,
     SystemSettings,
     Timing,
 )
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.programs import releases_of
+from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.toml_system import (
@@ -44,6 +47,7 @@ from onethrone.harness.systems.toml_system import (
     commands_on_host,
     images,
     programs,
+    services,
     steps_on_host,
 )
 from onethrone.harness.systems.toml_system.clients import CommandClients
@@ -206,7 +210,8 @@ class TomlSystem:
             ),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
             known_limits=file.known_limits,
-            replication=file.replication,
+            replication=self._replication(),
+            services=() if self._attached else list(self._services()),
             settings=settings,
             ports=tuple(ports),
             client_port=file.as_store.port or next(iter(file.ports), 0),
@@ -220,6 +225,35 @@ class TomlSystem:
             ),
             binding_reports=False,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
+        )
+
+    def _replication(self) -> Replication | None:
+        return services.replication_of(self._file, self._ensemble.initial_nodes, attached=self._attached)
+
+    def _services(self) -> Iterator[ServerSpec]:
+        """Each copy of each of `[services]`.  Their placeholders are those of server 1, unless they have their own."""
+        servers = {host: self._values(host) for host in self._ensemble.initial_nodes}
+        for name, table in self._file.services.items():
+            shared = next(iter(servers.values()), {}) | {"servers": table.servers.values_on("", servers)["peers"]}
+            for own in services.values_of_copies(name, table).values():
+                yield self._service(table.start, shared | own)
+
+    def _service(self, start: str, values: Mapping[str, str]) -> ServerSpec:
+        file, directory = self._file, next((node.directory for node in self._nodes.values()), "")
+
+        def configuration() -> bytes:
+            contents = {name: file_content(entry, values) for name, entry in file.files.items()}
+            return json.dumps({"user": file.user, "start": fill(start, values), "files": contents}).encode()
+
+        argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
+        spec = service(argv, directory, Startup(name=values["host"]))
+        return replace(
+            spec,
+            command=replace(spec.command, takes_wrappers=True),
+            files={PROGRAM: Path(commands_on_host.__file__).read_bytes, COMMANDS: configuration},
+            programs=programs.needed(self._programs(), start, file.user),
+            user=file.user,
+            shell_commands={"start": fill(start, values).strip()},
         )
 
     def _clients(self) -> ClientSpec | None:
@@ -273,7 +307,17 @@ class TomlSystem:
             before_join=self._step(host, "renew", 0) if file.membership else (),
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
+            startup=Startup(depends_on=dict.fromkeys(self._service_names(), "service_started")),
         )
+
+    def _service_names(self) -> list[str]:
+        """The copies of the services that the servers' `start` or `[files]` name."""
+        file = self._file
+        texts = " ".join([file.start, *(entry for entry in file.files.values() if isinstance(entry, str))])
+        used = (
+            {} if self._attached else {name: table for name, table in file.services.items() if f"{{{name}}}" in texts}
+        )
+        return [copy for name, table in used.items() for copy in services.copies(name, table)]
 
     @cached_property
     def _events(self) -> dict[str, EventLines]:
@@ -419,7 +463,8 @@ def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str, member
         values = _node_values(nodes, name)
         return values | {"id": fill(file.id, values), "count": str(len(members))}
 
-    return own(host) | file.peers.values_on(host, {name: own(name) for name in nodes if name in members})
+    lists = file.peers.values_on(host, {name: own(name) for name in nodes if name in members})
+    return own(host) | lists | services.endpoints(file)
 
 
 def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:

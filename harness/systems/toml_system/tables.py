@@ -55,6 +55,20 @@ class PeersTable(msgspec.Struct, frozen=True):
         return by_host.get(host, {}) | lists
 
 
+class ServiceTable(msgspec.Struct, frozen=True):
+    """One of `[services]`: a command that runs beside the servers, such as a store or a proxy (`services`)."""
+
+    start: str = ""
+    count: Annotated[int, Meta(ge=0, le=9)] | None = None
+    """How many copies run.  Their names end in their numbers.  None: one, without a number."""
+    port: Port | None = None
+    """The port that follows each copy's name in the service's placeholder."""
+    peers: PeersTable = PeersTable()
+    """How `{peers}` and `{others}` are written, which here are its copies."""
+    servers: PeersTable = PeersTable()
+    """How `{servers}` is written."""
+
+
 class PatternsTable(msgspec.Struct, frozen=True):
     """Patterns for the lines of a log.  Several for one key are alternatives."""
 
@@ -296,6 +310,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None
     membership: MembershipTable | None = None
+    services: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The `ServiceTable` of each service, by name."""
     replication: Replication | None = None
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
