@@ -1,7 +1,7 @@
 """Finds a system's plug-in: by its name, by its class, or by its file.
 
     create("zookeeper", settings, ensemble)          built in, or an entry point in the group `onethrone.systems`
-    create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb.toml`
+    create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb/system.toml`
     create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
     create("./thing.toml", ...)                      a TOML system (`harness.systems.toml_system`)
 
@@ -28,7 +28,7 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
-from onethrone.harness.systems import conformance, kubernetes_files
+from onethrone.harness.systems import catalog, conformance, kubernetes_files
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.logs.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
@@ -36,7 +36,6 @@ from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - p
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
-CATALOG = Path(__file__).with_name("catalog")
 _LEASE = "onethrone.harness.systems.lease.system"
 """Imported by name, like any plug-in, because it looks up its store here."""
 _COMPOSE = "onethrone.harness.systems.compose.system"
@@ -68,7 +67,7 @@ def _plug_ins() -> dict[str, str]:
 @cache
 def _catalog() -> dict[str, Path]:
     """The file of each system of the catalog, by name.  An installed plug-in of the same name takes its place."""
-    return {file.stem: file for file in CATALOG.glob(f"*{FILE}") if file.stem not in _plug_ins()}
+    return {name: file for name, file in catalog.systems().items() if name not in _plug_ins()}
 
 
 def names() -> tuple[str, ...]:

@@ -219,7 +219,7 @@ def _system_on_run(box: Box) -> list[str]:
 def _system(box: Box) -> list[str]:
     rng = box.rng
     polls = rng.randrange(2)
-    text = _POLLED if polls else (ROOT / "harness/systems/catalog/redis-sentinel.toml").read_bytes()
+    text = _POLLED if polls else (ROOT / "harness/systems/catalog/redis-sentinel/system.toml").read_bytes()
     log = _EVENTS if polls else _SENTINEL_LOG
     if rng.randrange(3):
         text = _changed(box, text, ".toml")

@@ -43,6 +43,7 @@ from typing import cast
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.common import toml
+from onethrone.harness.systems import catalog
 from onethrone.harness.systems.logs import log_formats
 from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
@@ -98,13 +99,12 @@ def load(path: Path, run_as: str = "") -> FileLogFormat:
 
 @cache
 def built_in() -> dict[str, FileLogFormat]:
-    """The formats of `catalog/logs`, by name.  A system of the catalog with the same name adds its own patterns."""
+    """The formats of the catalog, by name.  A system file in the same folder adds its own patterns."""
     formats = {}
-    for name, path in schema.log_formats().items():
-        system = path.parents[1] / path.name
-        file = schema.read_for_import(system if system.exists() else path)
+    for name, path in catalog.log_formats().items():
+        file = schema.read_for_import(catalog.systems().get(name, path))
         formats[name] = FileLogFormat(file, run_as=name if file.start else "")
-    for name, path in schema.log_formats().items():
+    for name, path in catalog.log_formats().items():
         if base := toml.read(path, noun="log format").get("log_format"):
             formats[base].variants.append(formats[name])
     return formats

@@ -5,7 +5,7 @@ The rules:
 1.  The tables `[files]`, `[programs]` and `[claims]` are checked in the modules `sources`, `programs` and `claims`.
 2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
-4.  `log_format = "NAME"` adds the patterns of `catalog/logs/NAME.toml`, after the file's own.
+4.  `log_format = "NAME"` adds the patterns of `catalog/NAME/log.toml`, after the file's own.
 5.  A file in a run's folder gets no warnings: we copied it there.
 6.  A Compose file stands for a file whose only keys are `compose` and `name`.
 """
@@ -27,6 +27,7 @@ from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.common import provenance, toml
 from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.systems.catalog import log_formats, name_of
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
@@ -43,7 +44,6 @@ from onethrone.harness.systems.toml_system import (
 from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFile
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
-LOG_FORMATS = Path(__file__).parents[1] / "catalog" / "logs"
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
@@ -94,7 +94,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
     system = _decode(document := _with_log_format(document, problems), problems)
     system = msgspec.structs.replace(
         system,
-        name=system.name or path.stem,
+        name=system.name or name_of(path),
         files=sources.decode(system.files, path, problems),
         programs=programs.decode(system.programs, path, problems),
         services=services.decode(system.services, problems),
@@ -124,14 +124,9 @@ def read_for_import(path: Path) -> SystemFile:
         polls = " ([poll] needs running servers, and takes [patterns] if it has none)" if system.poll.command else ""
         message = f"is missing: an import needs the line that a new leader logs, here or in [imports]{polls}"
         problems.append(Problem("patterns", "leads", message))
-    system = msgspec.structs.replace(system, name=system.name or path.stem)
+    system = msgspec.structs.replace(system, name=system.name or name_of(path))
     toml.refuse(path, [*problems, *name_problems(system.name), *_source_problems(system)])
     return system
-
-
-def log_formats() -> dict[str, Path]:
-    """The file of each built-in log format that is written in TOML, by name."""
-    return {path.stem: path for path in sorted(LOG_FORMATS.glob("*.toml"))}
 
 
 def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.Document:

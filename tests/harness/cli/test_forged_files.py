@@ -35,7 +35,7 @@ def corpus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Corpus]:
 @pytest.fixture(autouse=True)
 def _in_a_copy(corpus: Corpus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(shutil.copytree(corpus.saved, tmp_path / "saved"))
-    shutil.copy(ROOT / "harness/systems/catalog/redis-sentinel.toml", "thing.toml")
+    shutil.copy(ROOT / "harness/systems/catalog/redis-sentinel/system.toml", "thing.toml")
     Path("log").write_text('onethrone> {"answer": "", "at_s": 1, "took_s": 1}\n')
 
 

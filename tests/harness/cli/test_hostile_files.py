@@ -73,7 +73,7 @@ def hostile(kind: str, path: Path) -> Path:
         ("shrink", "{it}"),
         ("hosts", "check", "-F", "{it}"),
         ("system", "check", "{it}"),
-        ("system", "check", "harness/systems/catalog/redis-sentinel.toml", "--log", "{it}"),
+        ("system", "check", "harness/systems/catalog/redis-sentinel/system.toml", "--log", "{it}"),
     ],
 )
 def test_a_path_that_is_no_file_is_refused_with_one_sentence(

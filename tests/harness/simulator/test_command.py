@@ -363,7 +363,7 @@ LAB = HostsPlan(simulated=3)
     [
         ('system = "nats"', "nats"),
         ('[hosts.systems]\nn2 = "zookeeper"', "onethrone-zookeeper"),
-        (f'system = "{ROOT / "harness/systems/catalog/redis-sentinel.toml"}"', "redis-sentinel.toml"),
+        (f'system = "{ROOT / "harness/systems/catalog/redis-sentinel/system.toml"}"', "system.toml"),
     ],
 )
 @pytest.mark.parametrize("name", ["", "schedule.json"])

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.systems import registry
+from onethrone.harness.systems import catalog, registry
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.reports import StateReport, UnreadableLine
 from onethrone.harness.systems.toml_system import schema
 
-FILES = sorted(registry.CATALOG.glob("*.toml"))
+FILES = list(catalog.systems().values())
 LOGS = Path(__file__).with_name("catalog_logs")
 """Excerpts of the log of n2 in real runs, with its polls.  In each it follows, wins, is cut off, and follows again."""
 HOSTS = ("n1", "n2", "n3")
@@ -41,7 +41,7 @@ def story(name: str, *, polls: bool = True) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", FILES, ids=catalog.name_of)
 def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     lines = file.read_text().splitlines()
     assert len(lines) < 100
@@ -49,12 +49,12 @@ def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     assert lines[0].startswith("# ")
     assert "unique-leader" in schema.read(file).claims
     for count in (3, 5):
-        assert create(file.stem, count).server(f"n{count}").read_files()
+        assert create(catalog.name_of(file), count).server(f"n{count}").read_files()
 
 
-@pytest.mark.parametrize("script", sorted(registry.CATALOG.glob("[a-z]*.py")), ids=lambda script: script.name)
+@pytest.mark.parametrize("script", sorted(catalog.FOLDER.glob("*/[a-z]*_*.py")), ids=lambda script: script.name)
 def test_a_script_is_used_and_has_the_syntax_of_python_3_9(script: Path) -> None:
-    assert any(f'"{script.name}"' in file.read_text() for file in FILES)
+    assert any(f'"{script.name}"' in file.read_text() for file in script.parent.glob("*.toml"))
     ast.parse(script.read_text(), feature_version=(3, 9))
 
 

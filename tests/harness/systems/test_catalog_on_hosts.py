@@ -11,13 +11,13 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.systems.registry import CATALOG
+from onethrone.harness.systems import catalog
 from tests.support.lab_runs import doubts, longest_stall_s
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
 
-SYSTEMS = sorted(file.stem for file in CATALOG.glob("*.toml"))
+SYSTEMS = list(catalog.systems())
 OLDEST = ["mongodb@5.0.3", "nomad@1.3.14"]
 COMMON_FAULTS = ROOT / "examples/schedules/common-faults.toml"
 ISOLATE_LEADER = """

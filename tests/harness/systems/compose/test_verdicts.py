@@ -232,7 +232,7 @@ def test_consul_gets_the_poll_and_the_clients_of_the_catalog(served: Registry) -
 def test_mongodb_is_initiated_by_the_system_file(served: Registry) -> None:
     image = served.push(from_conda("mongodb", "8.0.23", "mongod").derive("docs", {"/db/": ""}), "docs")
     write({f"doc{n}": {"image": image, "command": "--replSet rs --dbpath /db --bind_ip_all"} for n in (1, 2, 3)})
-    shutil.copy(ROOT / "harness/systems/catalog/mongodb_client.py", "initiate.py")
+    shutil.copy(ROOT / "harness/systems/catalog/mongodb/mongodb_client.py", "initiate.py")
     Path("docs.toml").write_text("""
 compose = "compose.yaml"
 members = ["doc1", "doc2", "doc3"]
