@@ -50,7 +50,7 @@ from onethrone.harness.systems.compose import document, guess
 from onethrone.harness.systems.compose import system as compose
 from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
-from onethrone.harness.systems.compose.recognition import ServiceLog
+from onethrone.harness.systems.compose.recognition import ServiceLog, decides
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from onethrone.harness.systems.services import WithServices
@@ -155,7 +155,8 @@ def _remember(memory: Path, remembered: _Remembered) -> None:
 def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: Progress) -> tuple[Recognized, bool]:
     """What the services show, and whether it may be remembered (rule 2)."""
     progress.log(f"booting the services of {Path(file.compose).name} once, to see what they are")
-    formats = [each for each in compose.formats() if file.system in ("", each.name)]
+    named = [each for each in compose.formats() if file.system in ("", each.name)]
+    formats = [each for each in compose.formats() if any(each is one or decides(each, one) for one in named)]
     with (
         progress.working("the first boot", at_most_s=ELECTION_S + plan.time.start_s),
         _deployed(plan, Progress(quiet=True)) as lab,
@@ -250,8 +251,8 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project:
             last_line = time.monotonic() if lines else last_line
             for line in lines:
                 log.feed(line)
-        now, tier = time.monotonic(), document.chosen_tier(file, logs)
-        missing = document.missing_members(file, tier, logs, project.services.values()) if tier else []
+        now, tier = time.monotonic(), document.chosen_tier(file, logs, project.services.values())
+        missing = document.awaited(file, tier, logs, project.services.values()) if tier else []
         is_awaited = any(log.name in missing for log in running)
         if not running or now - began > ELECTION_S or (now - last_line > QUIET_S and not is_awaited):
             return

@@ -18,7 +18,7 @@ from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import guess, knowledge, recognition
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
-from onethrone.harness.systems.compose.system import members_of, project_of
+from onethrone.harness.systems.compose.system import formats, members_of, project_of
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
@@ -43,19 +43,40 @@ class Recognized(msgspec.Struct, frozen=True):
         return bool(knowledge.of(self.system).inspect and (self.assumed.no_bounds or self.assumed.no_clients))
 
 
-def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog]) -> Tier | None:
-    """The tier that the file asks for, or else the largest one.  None if the logs show none."""
+def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Collection[Service] = ()) -> Tier | None:
+    """The tier that the file asks for, or else a database with deciders, or else the largest one, if there is any."""
     if file.members:
-        return recognition.tier_of([logs[name] for name in file.members], logs.values())
-    return next(iter(recognition.tiers(logs)), None)
+        tiers = [recognition.tier_of([logs[name] for name in file.members], logs.values())]
+    else:
+        tiers = [tier for tier in recognition.tiers(logs) if file.system in ("", tier.format.name)]
+    completed = [recognition.with_deciders(tier, logs, services) for tier in tiers if tier]
+    return max(completed, key=lambda tier: bool(tier.deciders), default=None)
 
 
 def missing_members(
     file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
 ) -> list[str]:
     """The services that look like members, and have shown no role.  To leave one out would make the majority wrong."""
-    peers = [] if file.members else guess.peers(services, tier.members)
-    return [name for name in peers if not (logs[name].role or logs[name].is_no_voter)]
+    peers = [] if file.members else recognition.silent_peers(tier.members, logs, services)
+    return [name for name in peers if name not in tier.deciders]
+
+
+def late_databases(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog]) -> list[str]:
+    """The services that log as a database whose failover this tier may decide, and have shown no role."""
+    formats = {} if file.members or file.system else {name: log.format for name, log in logs.items() if not log.role}
+    return [name for name, each in formats.items() if each and recognition.decides(tier.format, each)]
+
+
+def awaited(file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
+    """The services without a role that may yet change the answer.
+
+    A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count.
+    """
+    names = [*missing_members(file, tier, logs, services), *late_databases(file, tier, logs), *tier.deciders]
+    may_be_store = not file.members and any(recognition.decides(tier.format, each) for each in formats())
+    if may_be_store or (recognition.decided_by(tier.format) and not tier.deciders):
+        names += [name for copies in guess.replicas(services, tier.members) for name in copies]
+    return [name for name in names if not (logs[name].role or logs[name].is_no_voter)]
 
 
 def checked_tier(
@@ -70,17 +91,17 @@ def checked_tier(
 
     Raises UsageError.
     """
-    tier, is_bare = chosen_tier(file, logs), notation.is_compose_file(path)
+    tier, is_bare = chosen_tier(file, logs, services), notation.is_compose_file(path)
     describe = (
         f"Run `onethrone system init --from {shlex.quote(_shown(path))}`, and in that file"
         if is_bare
         else "In this file,"
     )
     failures = [f"{name} exited: {exit_reason(logs[name].lines) or _sample(logs[name])}" for name in exited]
-    if tier is None or len(tier.voters) < guess.MEMBERS_MIN:
+    if tier is None or len(tier.voters) < tier.members_min:
         seen = [str(each) for each in recognition.tiers(logs)]
-        problem = f"a cluster needs {guess.MEMBERS_MIN} voters, and the logs show only {'; '.join(seen)}"
-        if not seen or file.members:
+        problem = f"a cluster needs {tier.members_min if tier else 0} members, and the logs show only {'; '.join(seen)}"
+        if tier is None:
             problem = "the services' logs show no election of a system that Onethrone knows"
         samples = [f"{name} logs: {_sample(log)}" for name, log in logs.items() if name not in exited]
         raise UsageError(
@@ -96,6 +117,15 @@ def checked_tier(
             where=_shown(path),
             remedy=f"{describe} list the `members`, and give `init` a command that forces a failover. "
             "With --kinds, a run then tests only their election.",
+        )
+    if late := late_databases(file, tier, logs):
+        samples = [f"{name} logs: {_sample(logs[name])}" for name in late if name not in exited]
+        raise UsageError(
+            "\n".join(
+                [f"the logs show {tier}, but the database on {join_names(late)} never came up", *failures, *samples]
+            ),
+            where=_shown(path),
+            remedy=f"See why it does not start. Or, to test {tier.format.title} alone: {describe} list its `members`.",
         )
     if missing := missing_members(file, tier, logs, services):
         problem = f"the logs show {tier}; {join_names(missing)} may belong to it, but logged no role"
@@ -124,8 +154,6 @@ def checked_tier(
 
 
 def _describe_choice(description: str, members: list[str]) -> str:
-    if len(members) < guess.MEMBERS_MIN:
-        return f"{description}: too few to test, since a run needs {guess.MEMBERS_MIN} members"
     return f"{description}: members = {json.dumps(members)}"
 
 
@@ -140,12 +168,11 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str,
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
         for other in recognition.tiers(logs)
-        if len(other.voters) >= guess.MEMBERS_MIN and not set(other.members) & set(tier.members)
+        if len(other.voters) >= other.members_min and not set(other.members) & {*tier.members, *tier.deciders}
     ]
     group = next(filter(None, (log.group for log in tier.voters)), "")
-    return Recognized(
-        tier.members, name, msgspec.structs.replace(assumed, group=group, events=_events(tier), notes=tuple(notes))
-    )
+    assumed = msgspec.structs.replace(assumed, group=group, events=_events(tier), notes=tuple(notes))
+    return Recognized(tier.members, name, msgspec.structs.replace(assumed, deciders=tuple(tier.deciders)))
 
 
 def _events(tier: Tier) -> tuple[str, ...]:

@@ -27,6 +27,8 @@ from onethrone.harness.systems.containers import Service
 
 MEMBERS_MIN = 3
 """Two members tolerate no failure."""
+REPLICATED_MIN = 2
+"""A primary and one replica do, since others decide their failover."""
 
 
 def members(services: Collection[Service]) -> list[str]:
@@ -65,6 +67,11 @@ def replicas(services: Collection[Service], members: Collection[str]) -> list[li
     by_name = _grouped(others, lambda one: re.sub(r"[-_][a-z]$", "", _stem(one)))
     by_program = _grouped((group[0] for group in by_name if len(group) == 1), _program)
     return sorted(in_order(one.name for one in group) for group in (*by_name, *by_program) if len(group) > 1)
+
+
+def named_by(some: Iterable[Service], services: Collection[Service]) -> set[str]:
+    """The services that these name in their commands or variables."""
+    return {name for one in some for name in _named_by(one, services)}
 
 
 def jobs(services: Iterable[Service]) -> set[str]:

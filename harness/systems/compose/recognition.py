@@ -10,6 +10,8 @@ The rules:
 2.  Of several clusters, only the user knows which one matters, so we ask.  A cluster that is slow, broken or of an
     unknown system logs no role, so services that merely look like one count too.
 3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too.
+4.  A *database* is a tier whose format names those that decide its failover (`decided_by`): a store, or Sentinels.  It
+    is the subject, and they are its *deciders*.  A service that runs both is a member, and decides too.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.containers import Service
@@ -28,6 +30,16 @@ from onethrone.nemesis.formatting import join_names
 
 LINES_MAX = 20_000
 """Maximum number of a service's first lines that are read."""
+
+
+def decided_by(log_format: LogFormat) -> Sequence[str]:
+    """The formats of the servers that may decide its failover.  Empty if its own servers vote."""
+    return getattr(log_format, "decided_by", ())
+
+
+def decides(log_format: LogFormat, database: LogFormat) -> bool:
+    """Whether servers with this log may decide the failover of that database."""
+    return log_format.name in decided_by(database) and log_format is not database
 
 
 @dataclass
@@ -57,8 +69,8 @@ class ServiceLog:
         self.name = name
         self.lines: list[str] = []
         self._formats = formats
-        self._readings: dict[str, _Reading] = {}
-        self._recognized: Counter[str] = Counter()
+        self._readings: dict[LogFormat, _Reading] = {}
+        self._recognized: Counter[LogFormat] = Counter()
 
     def feed(self, line: str) -> None:
         """Read the next line."""
@@ -67,9 +79,9 @@ class ServiceLog:
         record = parse_record(line)
         for each in self._formats:
             if each.recognizes(record):
-                self._recognized[each.name] += 1
-                if each.name not in self._readings:
-                    reading = self._readings[each.name] = _Reading(each, each.reader(self.name))
+                self._recognized[each] += 1
+                if each not in self._readings:
+                    reading = self._readings[each] = _Reading(each, each.reader(self.name))
                     for earlier in self.lines:
                         reading.read(parse_record(earlier))
         self.lines.append(line)
@@ -78,11 +90,18 @@ class ServiceLog:
 
     @property
     def _reading(self) -> _Reading | None:
-        return next((self._readings[name] for name, _ in self._recognized.most_common(1)), None)
+        readings = [self._readings[each] for each, _ in self._recognized.most_common()]
+        databases = [one for one in readings if one.roles and decides(readings[0].format, one.format)]
+        return next(iter(databases or readings), None)
+
+    def decides_for(self, database: LogFormat) -> bool:
+        """Whether it runs a server that may decide the failover of this database, even beside another one."""
+        readings = self._readings.values()
+        return any(one.roles and one.may_vote and decides(one.format, database) for one in readings)
 
     @property
     def format(self) -> LogFormat | None:
-        """The format that recognizes most of its lines."""
+        """The format that recognizes most of its lines, or the database beside that (rule 4)."""
         return self._reading.format if self._reading else None
 
     @property
@@ -110,11 +129,17 @@ class ServiceLog:
 
 @dataclass(frozen=True)
 class Tier:
-    """The servers of one cluster.  `voters` and `observers` are the logs of its services."""
+    """The servers of one cluster.  `voters` and `observers` are the logs of its services; `deciders` are names."""
 
     format: LogFormat
     voters: Sequence[ServiceLog]
     observers: Sequence[ServiceLog] = ()
+    deciders: Sequence[str] = ()
+
+    @property
+    def members_min(self) -> int:
+        """The least number of voters that survives a failure."""
+        return guess.REPLICATED_MIN if decided_by(self.format) else guess.MEMBERS_MIN
 
     @property
     def members(self) -> list[str]:
@@ -138,21 +163,39 @@ class Tier:
 
 def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
     """The tiers in these logs, the largest first."""
-    by_format: defaultdict[str, list[ServiceLog]] = defaultdict(list)
+    by_format: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
     for log in (logs[name] for name in guess.in_order(logs)):
         if log.format and log.role:
-            by_format[log.format.name].append(log)
+            by_format[log.format].append(log)
     tiers = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
     return sorted((tier for tier in tiers if tier.voters), key=lambda tier: len(tier.voters), reverse=True)
 
 
+def with_deciders(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:
+    """Rule 4.  Of several stores, the one that a member names counts.  So does a server of it that has no role yet."""
+    named = guess.named_by([one for one in services if one.name in tier.members], services)
+    own = [log.name for log in tier.voters if log.decides_for(tier.format)]
+    stores = [other.members for other in tiers(logs) if decides(other.format, tier.format)]
+    store = max(stores, key=lambda names: not named.isdisjoint(names), default=[])
+    return replace(tier, deciders=guess.in_order({*own, *store, *silent_peers(store, logs, services)}))
+
+
+def silent_peers(names: Collection[str], logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
+    """The services that look like one more of these servers, and have shown no role."""
+    peers = guess.peers(services, names) if names else []
+    return [name for name in peers if not (logs[name].role or logs[name].is_no_voter)]
+
+
 def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> dict[str, list[str]]:
-    """Rule 2: the services of what may be further clusters, each by its description."""
-    others = [other for other in tiers(logs) if other.members != tier.members]
+    """Rule 2: the services of what may be further clusters, each by its description.
+
+    Beside a database and its deciders, services that merely look alike are proxies or copies of the application.
+    """
+    others = [other for other in tiers(logs) if other.members != tier.members and other.members[0] not in tier.deciders]
     clusters = {str(other): other.members for other in others if len(other.voters) > 1}
     voters = [name for other in others for name in other.members]
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too
-    for names in guess.replicas(services, own):
+    for names in [] if tier.deciders else guess.replicas(services, own):
         if not any({*names} & {*members} for members in clusters.values()):
             clusters[f"{join_names(names)}, which look like copies of one server"] = names
     return clusters

@@ -29,6 +29,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.interface import Need
 from onethrone.checker.plural import plural
+from onethrone.checker.schema import Replication
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
@@ -37,6 +38,7 @@ from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.log import MemberLogParser, MemberNames
+from onethrone.harness.systems.compose.recognition import decided_by
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import (
     Ensemble,
@@ -102,8 +104,8 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
     for name in file.members:
         if name not in project.services:
             yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
-    if 0 < len(file.members) < guess.MEMBERS_MIN:
-        yield Problem("", "members", f"needs at least {guess.MEMBERS_MIN} services, or no failure can be tolerated")
+    if 0 < len(file.members) < _members_min(file):
+        yield Problem("", "members", f"needs at least {_members_min(file)} services, or no failure can be tolerated")
     for key, value in file.assumed.settings.items() if file.assumed else ():
         if type(value) not in (int, float) and key not in ("flags", "config"):  # others may name programs to fetch
             yield Problem("assumed.settings", key, "needs a number")
@@ -112,12 +114,19 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
         yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
 
 
+def _members_min(file: SystemFile) -> int:
+    """Only a first boot shows whether the servers are a primary and its replicas, unless the file says so."""
+    is_database = any(each.name == file.system and decided_by(each) for each in (formats() if file.system else ()))
+    may_be_one = file.replication or is_database or (needs_first_boot(file) and not file.system)
+    return guess.REPLICATED_MIN if may_be_one else guess.MEMBERS_MIN
+
+
 def members_of(file: SystemFile, project: Project) -> list[str]:
     """The members that the file names, or else the likely ones.  Raises UsageError if there are too few services."""
     every = project.services.values()
     servers = guess.in_order(project.services.keys() - guess.jobs(every))
     members = list(file.members) or guess.members(every) or servers
-    if len(members) < guess.MEMBERS_MIN:
+    if len(members) < _members_min(file):
         raise UsageError(
             f"an election needs at least {guess.MEMBERS_MIN} members, and there {'is' if len(members) == 1 else 'are'} "
             f"only {plural(len(members), 'service')} that could be one",
@@ -161,6 +170,7 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
     for table, key in ((base["poll"], "command"), (base["clients"], "command"), (base, "step_down")):
         table[key] = _ON_HOST + shlex.quote(f"cd .. && {table[key]}") if key in table else ""
+    base.get("replication", {}).pop("deciders", None)  # the Compose file has its own
     tables = {
         "programs": programs.used_by(base["programs"], base["start"], []),
         "claims": base["claims"],
@@ -232,7 +242,16 @@ class ComposeSystem(TomlSystem):
             assumptions=list(self._assumptions(profile)),
             services=[services.from_compose(self._project.services[name], directory) for name in others],
             fixed_hosts=len(self._member_names),
+            replication=self._replication(profile.replication),
         )
+
+    def _replication(self, own: Replication | None) -> Replication | None:
+        """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
+        if own is None and not self._assumed.deciders:
+            return None
+        own, hosts = own or Replication(), {one.name: host for host, one in self._members.items()}
+        names = own.deciders or self._assumed.deciders
+        return msgspec.structs.replace(own, deciders=tuple(hosts.get(name, name) for name in names))
 
     def _on_top_of(self, base: Profile, own: Profile) -> Profile:
         """The built-in system's profile, with what the file says itself."""
@@ -309,6 +328,8 @@ class ComposeSystem(TomlSystem):
                 if key.endswith(("_ms", "_s", "_limit", "_multiplier"))
             ]
             yield f"they are {self._format.title}" + (f", with {join_names(timeouts)}" if timeouts else "")
+            if self._assumed.deciders:
+                yield f"their failover is decided on {join_names(self._assumed.deciders)}"
             for claim in profile.claims:
                 if claim.kind == "within":
                     yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"

@@ -186,7 +186,8 @@ class LogFormat(Protocol):
         standing_leader: See `Features.standing_leader`.
         run_as: The system that a run can start to repeat an incident, or "" if there is none.
 
-    It may also have `has_quorum = False`, if a leader needs no followers.
+    It may also have `has_quorum = False`, if a leader needs no followers, and `decided_by`, the names of the formats
+    whose servers may decide its failover.
     """
 
     name: str

@@ -150,7 +150,11 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
     for key, value in patterns.as_lists(base).items():
         if key == "symptoms":
             table[key] = _merged(table.get(key, {}), value)
-        elif key in ("recognize", "quorum"):  # a product is told from others with the same library by its own lines
+        elif key in (
+            "recognize",
+            "decided_by",
+            "quorum",
+        ):  # a product is told from others with the same library by its own lines
             table.setdefault(key, value)
         else:
             table[key] = [*table.get(key, ()), *value]

@@ -112,6 +112,8 @@ class ImportsTable(PatternsTable, frozen=True):
     """The patterns of each kind of symptom."""
     quorum: bool = True
     """False if a leader needs no followers, because it holds a lock in some store."""
+    decided_by: Texts = ()
+    """The log formats of the servers that may decide its failover (`harness.systems.compose.recognition`)."""
 
     def by_key(self) -> dict[str, Patterns]:
         """The keys that have patterns, and then the kinds of symptom that have."""
@@ -223,6 +225,8 @@ class AssumedTable(msgspec.Struct, frozen=True):
     client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
     status_ports: dict[str, Port] = msgspec.field(default_factory=dict)
     """By member, the port for clients, and the one at which it shows its state."""
+    deciders: Texts = ()
+    """The services that decide the failover of the members, if these do not vote."""
     group: str = ""
     """In a system with many leaders, the group that is judged."""
     events: Texts = ()

@@ -111,9 +111,6 @@ def test_another_user_of_the_raft_library_is_not_taken_for_etcd() -> None:
 @pytest.mark.parametrize(
     ("others", "choice"),
     [
-        ({name: patroni(name) for name in ("p1", "p2", "p3")}, 'Patroni on p1, p2 and p3: members = ["p1", "p2", '),
-        ({name: patroni(name) for name in ("p1", "spare")}, "Patroni on p1 and spare: too few"),
-        ({"p1": patroni("p1"), "p2": "Traceback"}, "p1 and p2, which look like"),
         (dict.fromkeys(("pg-a", "pg-b", "pg-c"), "Traceback"), 'members = ["pg-a", "pg-b", "pg-c"]'),
         ({f"x{own}": etcd(own, "d", "c2") for own in "def"}, 'members = ["xd", "xe", "xf"]'),
     ],
@@ -124,6 +121,46 @@ def test_of_two_clusters_the_user_chooses_even_if_one_never_comes_up(others: dic
         document.checked_tier(FILE, Path("compose.yaml"), logs, [], [service(name, name) for name in logs])
     assert choice in str(error.value)
     assert 'members = ["ea", "eb", "ec"]' in str(error.value)
+
+
+def subject(logs: dict[str, ServiceLog], file: SystemFile = FILE) -> tuple[list[str], list[str]]:
+    tier = document.checked_tier(file, Path("compose.yaml"), logs, [], [service(name, name[0], name) for name in logs])
+    return tier.members, list(tier.deciders)
+
+
+def test_a_database_is_the_subject_and_its_store_decides() -> None:
+    logs = logs_of(**STORE, p1=patroni("p1"), p2=patroni("p2"), web1="", web2="")
+    assert subject(logs) == (["p1", "p2"], list(STORE))
+    assert subject(logs, SystemFile(members=("p2", "p1"))) == (["p2", "p1"], list(STORE))
+    assert subject(logs, SystemFile(members=tuple(STORE))) == (list(STORE), [])
+
+
+def test_a_member_with_a_server_of_the_store_in_its_container_decides() -> None:
+    logs = logs_of(p1=etcd("a", "a") + patroni("p1"), p2=etcd("b", "a") + patroni("p2"), witness=etcd("c", "a"))
+    assert subject(logs) == (["p1", "p2"], ["p1", "p2", "witness"])
+
+
+def test_a_server_of_the_store_that_never_came_up_still_counts_for_its_majority() -> None:
+    logs = logs_of(e1=etcd("a", "a"), e2=etcd("b", "a"), e3="", p1=patroni("p1"), p2=patroni("p2"))
+    assert subject(logs)[1] == ["e1", "e2", "e3"]
+
+
+@pytest.mark.parametrize(
+    ("others", "problem"),
+    [
+        ({"p1": patroni("p1"), "p2": "Traceback"}, "needs 2 members, and the logs show only .* Patroni on p1"),
+        ({"db": "2031-03-04 10:00:00,100 ERROR: Error communicating with DCS"}, "database on db never came up"),
+    ],
+)
+def test_a_store_does_not_stand_in_for_its_database(others: dict[str, str], problem: str) -> None:
+    with pytest.raises(UsageError, match=problem):
+        subject(logs_of(**STORE, **others))
+
+
+def test_a_store_waits_for_what_may_be_its_database() -> None:
+    logs = logs_of(**STORE, p1="initdb", p2="", proxy="")
+    services = [service(name, name) for name in logs]
+    assert document.awaited(FILE, recognition.tiers(logs)[0], logs, services) == ["p1", "p2"]
 
 
 def test_brokers_finished_jobs_and_single_services_are_no_second_cluster() -> None:
