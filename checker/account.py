@@ -93,7 +93,9 @@ def write_stats(table: Table) -> dict[str, float]:
     """Returns the longest time without an acknowledged write, from the first leader to our shutdown; or nothing."""
     if (wait := writes.longest_wait(table, first_leader_at(table) or 0, table.shutdown_at)) is None:
         return {}
-    return {"longest_without_write_s": seconds(wait[1] - wait[0]), "without_write_from_s": seconds(wait[0])}
+    figures = {"longest_without_write_s": seconds(wait[1] - wait[0]), "without_write_from_s": seconds(wait[0])}
+    application_ns = writes.longest_wait_of_application(table)
+    return figures if application_ns is None else figures | {"application_wait_s": seconds(application_ns)}
 
 
 def outage_stats(boot_ns: int, longest_outage: Span) -> dict[str, float]:

@@ -37,6 +37,8 @@ class LongestTimes(msgspec.Struct, frozen=True):
     """The longest time, in the same span, in which clients tried to write and no write was acknowledged."""
     boot_s: Bound | None = None
     """The time from the first start until the first leader."""
+    application_wait_s: Bound | None = None
+    """The longest time in which the application's client could not write, through the proxy or the Sentinels."""
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
@@ -49,6 +51,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
             judged.get("convergence", {}).get("longest_without_leader_s"),
             measured.get("durability", {}).get("longest_without_write_s"),
             liveness.get("longest_boot_s"),
+            measured.get("durability", {}).get("application_wait_s"),
         )
 
     def __or__(self, other: LongestTimes) -> LongestTimes:
@@ -61,6 +64,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
         times_s = {
             "Longest time without a leader": self.leaderless_s,
             "Longest time without an acknowledged write": self.without_write_s,
+            "Longest wait of the application's client": self.application_wait_s,
             "Boot, until the first leader": self.boot_s,
         }
         return " ".join(f"{name}: {format_duration(time_s)}." for name, time_s in times_s.items() if time_s is not None)

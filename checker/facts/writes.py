@@ -139,6 +139,16 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
     return began, began + length_ns
 
 
+def longest_wait_of_application(table: Table) -> int | None:
+    """Returns the longest time, in ns, in which the application's client tried in vain; None if there is none."""
+    longest, began = None, FOREVER
+    for op in (op for op in _writes(table) if op.via):
+        began = min(began, op.time)
+        longest = max(longest or 0, op.time - began)
+        began = FOREVER if op.type == "ok" else began
+    return longest
+
+
 def _clipped(began: int, ended: int, since: int, until: int) -> tuple[int, int]:
     """The length and the start of the part of a wait that lies in a span."""
     return min(ended, until) - max(began, since), max(began, since)

@@ -18,6 +18,7 @@ clock.  docs/history.md describes each `f` and its value.
                `time` - `time_error` .. `time` + `time_error`.  Absent is 0.
 `server`       for a client's op: the host whose server it talked to.
 `error`        why it failed, for people.
+`via`          for an op of the application's client, in place of `server`: its proxy, or whom it asked for the primary.
 =============  ========================================================================================================
 
 `Op.more` keeps any other field, and `encode` writes it again.
@@ -78,6 +79,7 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
     server: str | None = None
     error: str | None = None
     more: dict[str, Any] | None = msgspec.field(default=None, name="*")
+    via: str | None = None
     custom: ClassVar[bool] = False
     """Whether it belongs to one of your operations.  Only the ops that your code gets have this set."""
 

@@ -50,6 +50,7 @@ class Writer:
         server: str | None = None,
         error: str | None = None,
         more: dict[str, Any] | None = None,
+        via: str | None = None,
     ) -> Op:
         """Writes one op.  The arguments are the fields of `Op`; all times are in nanoseconds.
 
@@ -60,7 +61,7 @@ class Writer:
             OSError: The op cannot be written.  The file is then unchanged.
         """
         with self._lock:
-            op = Op(self._next, time, process, type, f, value, host_time, time_error, server, error, more)
+            op = Op(self._next, time, process, type, f, value, host_time, time_error, server, error, more, via)
             line = encode(op)
             try:
                 unwritten = memoryview(line)

@@ -254,6 +254,7 @@ PROMISE = Promise(
         "dirty_reads": "values that were only read, and then vanished",
         "longest_without_write_s": "longest time without an acknowledged write",
         "without_write_from_s": "that time began at",
+        "application_wait_s": "longest time in which an application could not write",
     },
     held=_held,
     unharmed=lambda summary: "" if summary.is_broken("linearizable") else "No acknowledged write was lost.",

@@ -73,6 +73,8 @@ def _line(op: Op) -> str:
         parts.append(f":time_error {op.time_error}")
     if op.server is not None:
         parts.append(f":server {string(op.server)}")
+    if op.via is not None:
+        parts.append(f":via {string(op.via)}")
     if op.error is not None:
         parts.append(f":error {string(op.error)}")
     if op.more:

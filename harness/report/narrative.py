@@ -37,7 +37,7 @@ def describe_note(text: str) -> str:
 
 def _describe_request(op: Op) -> str:
     value = "" if op.value is None else f" {truncate(compact(op.value), QUOTE_MAX)}"
-    where = f" on {op.server}" if op.server else ""
+    where = f" on {op.server}" if op.server else f" through {truncate(op.via, QUOTE_MAX)}" if op.via else ""
     error = f" ({truncate(op.error, QUOTE_MAX)})" if op.error else ""
     name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {op.f}"
     if op.type == "ok":

@@ -121,12 +121,21 @@ class Recorder(Writer):
                 self.note("controller", "info", custom.NOTE, {"text": text})
 
     def append_client(
-        self, process: int, kind: OpType, f: str, value: Any, server: str | None, error: str | None, age_ns: int
+        self,
+        process: int,
+        kind: OpType,
+        f: str,
+        value: Any,
+        server: str | None,
+        error: str | None,
+        age_ns: int,
+        via: str | None = None,
     ) -> None:
         """Record an op of a client (`harness.workloads.operations`), unless the run has ended."""
         with self._append_lock:
             if not self._ended:
-                self.append(process, kind, f, value, time=max(0, self.now() - age_ns), server=server, error=error)
+                at = max(0, self.now() - age_ns)
+                self.append(process, kind, f, value, time=at, server=server, error=error, via=via)
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int

@@ -850,6 +850,7 @@ class Phases:
             news,
             leader_reads=clients.leader_reads,
             appends=appends,
+            application=clients.application,
         )
 
     def begin_shutdown(self) -> None:

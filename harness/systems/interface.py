@@ -41,7 +41,7 @@ from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
-from onethrone.harness.workloads.interface import Clients, Connect
+from onethrone.harness.workloads.interface import Application, Clients, Connect
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
 """The type of a port number in `SystemSettings`.  A plan with a value outside 1 to 65535 is rejected."""
@@ -348,6 +348,7 @@ class ClientSpec:
             then has to last, as an acknowledged one does.  Otherwise its loss only breaks `linearizable-reads`.
         lightweight: Whether an operation costs the machine little, as one request on an open connection does.  By
             default such clients write 20 times a second, and read 15 times on each server.  Others do 10 operations.
+        application: One more client, which finds the primary as an application would.
     """
 
     sessions: Clients
@@ -356,6 +357,7 @@ class ClientSpec:
     leader_reads: bool = False
     committed_reads: bool = False
     lightweight: bool = False
+    application: Application | None = None
 
 
 @dataclass(frozen=True, kw_only=True)

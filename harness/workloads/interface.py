@@ -182,6 +182,18 @@ class Clients(Protocol):
         """
 
 
+class Application(NamedTuple):
+    """A client that writes the way that an application would: through a proxy, or wherever the Sentinels send it.
+
+    Attributes:
+        via: What the history and the verdict call that way, such as "haproxy:5000".
+        sessions: Opens a session from a server's host.  Only its `write` is used.
+    """
+
+    via: str
+    sessions: Clients
+
+
 class BurstLimits(NamedTuple):
     """The most that bursts ask of a client: sessions on one server, and writes a second."""
 

@@ -31,8 +31,8 @@ NO_SESSION = (OSError, EOFError, HarnessError, UsageError, ClientError)
 UNDECIDED_MAX = 8
 """Number of the latest writes without a definite outcome that readers look for."""
 
-Record = Callable[[int, OpType, str, Any, str | None, str | None, int], object]
-"""Writes one op, given its process, type, f, value, server, error and age in ns: `Recorder.append_client`."""
+Record = Callable[[int, OpType, str, Any, str | None, str | None, int, str | None], object]
+"""Writes one op, given its process, type, f, value, server, error, age in ns and via: `Recorder.append_client`."""
 
 
 def blames_server(error: Exception) -> bool:
@@ -49,10 +49,11 @@ class IncompleteList(OutcomeUnknown):
 
 
 class Caller(NamedTuple):
-    """The host of a server, and a session there."""
+    """The host of a server, and a session there.  With `via`, that session reaches whichever server it is sent to."""
 
     host: str
     client: Any
+    via: str | None = None
 
 
 class Invocation(NamedTuple):
@@ -62,6 +63,7 @@ class Invocation(NamedTuple):
     f: str
     value: Any
     server: str | None
+    via: str | None = None
 
 
 class Operations:
@@ -77,16 +79,16 @@ class Operations:
         self.acknowledged: Counter[str | None] = Counter()
         """By server, how many operations were `ok`, other than our reads."""
 
-    def invoke(self, f: str, value: Any, server: str | None, age_ns: int = 0) -> Invocation:
+    def invoke(self, f: str, value: Any, server: str | None, age_ns: int = 0, via: str | None = None) -> Invocation:
         with self._lock:
             idle = [] if age_ns else self._idle_processes[server]  # they may not have been idle for that long
             process = idle.pop() if idle else next(self._new_processes)
-        self._record(process, "invoke", f, value, server, None, age_ns)
-        return Invocation(process, f, value, server)
+        self._record(process, "invoke", f, value, server, None, age_ns, via)
+        return Invocation(process, f, value, server, via)
 
     def complete(self, invocation: Invocation, outcome: OpType, value: Any, error: str | None = None) -> None:
-        process, f, _, server = invocation
-        self._record(process, outcome, f, value, server, error, 0)
+        process, f, _, server, via = invocation
+        self._record(process, outcome, f, value, server, error, 0, via)
         with self._lock:
             self.counts[f][outcome] += 1
             self.acknowledged[server] += outcome == "ok" and BUILT_IN.get(f) != "read"
@@ -132,7 +134,7 @@ class RegisterOperations(Operations):
         """Write the next unused value.  Returns the outcome and the value."""
         with self._values_lock:  # so that no read asks for a value before its write is invoked
             value = self.last_value + 1
-            invocation = self.invoke("create", value, caller.host)
+            invocation = self.invoke("create", value, None if caller.via else caller.host, via=caller.via)
             self.last_value = value
             self._undecided.append(value)
 

@@ -14,6 +14,8 @@ These are the generators (`harness.workloads.workers`):
     behind without knowing it: when it restarts, when it is elected, and when its successor has acknowledged a write.
 *   If the system keeps lists, each server has an *appender* (`appends`).  All act at the same instants, to contend.
     They may all wait for the old leader, too.  So a scout appends once, and the old leader is then asked for the list.
+*   If the system has an *application's client*, that writes too, at a steady pace.  It runs on the host of a server,
+    and moves to the next one after each failure.  So it waits only while no copy of an application could write.
 
 A reader does not give up on a paused server, and does not ask a paused leader until it has been replaced:
 
@@ -32,6 +34,7 @@ The rules:
 
 from __future__ import annotations
 
+import itertools
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -43,6 +46,7 @@ from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.connections import describe_error, disconnect, has_hung_up
 from onethrone.harness.workloads.final_reads import FinalReads
 from onethrone.harness.workloads.interface import (
+    Application,
     BurstLimits,
     ClientNotStarted,
     Clients,
@@ -124,6 +128,7 @@ class RegisterWorkload(Workload):
     Args:
         leader_reads: Whether followers may refuse the final reads.
         appends: Whether the sessions implement `ListClient`.
+        application: The application's client, if there is one.
     """
 
     operations: RegisterOperations
@@ -139,6 +144,7 @@ class RegisterWorkload(Workload):
         *,
         leader_reads: bool = False,
         appends: bool = False,
+        application: Application | None = None,
     ) -> None:
         super().__init__(hosts, RegisterOperations(record, self._on_commit), options)
         self._clients = clients
@@ -147,6 +153,7 @@ class RegisterWorkload(Workload):
         self._cluster = cluster
         self._leader_reads = leader_reads
         self._appends = Appends() if appends else None
+        self._application = application
         self._turns = Turns()
         self._changed = threading.Condition()
         self._newest = 0
@@ -161,6 +168,8 @@ class RegisterWorkload(Workload):
         self._turns, self._readers = Turns(), [_Reader(self, host) for host in self.hosts]
         super().start()
         self.spawn("watcher", "", partial(self._watch, *self._situation()))
+        if self._application:
+            self.spawn("application", self.hosts[-1], partial(self._write_via, self._application.via))
         for host, reader in zip(self.hosts, self._readers, strict=True):
             self.spawn(f"reader-{host}", host, reader.generate)
             if self._appends:
@@ -206,6 +215,8 @@ class RegisterWorkload(Workload):
             return connection
 
         open_session = self._costly.connect_for_burst if self._costly and worker.in_burst else self._clients.connect
+        if self._application and worker.via:
+            open_session = self._application.sessions.connect
         session = open_session(connect, worker.deadline_s)
         worker.interrupt = session.abort
         return session
@@ -263,6 +274,14 @@ class RegisterWorkload(Workload):
         yield self.write
         if worker.error and blames_server(worker.error):
             self.operations.not_connected(worker.host, time.monotonic_ns() - began_ns, describe_error(worker.error))
+
+    def _write_via(self, via: str, worker: Worker) -> Steps:
+        hosts, worker.via = itertools.cycle(self.hosts), via
+        while worker.sleep(max(RECONNECT_PAUSE_S, self._periods_s()[0])):
+            yield self.write
+            if worker.outcome != "ok":
+                worker.drop_session()
+                worker.host = next(hosts)
 
     def _situation(self) -> tuple[str | None, dict[str, int]]:
         return self._cluster.leader(), {host: self._cluster.restarts(host) for host in self.hosts}

@@ -1,7 +1,7 @@
 """Runs the clients of any workload, built-in or custom.
 
 The model is Jepsen's.  A *workload* is a client and some generators.  A *worker* is a thread with one generator, and at
-most one session, on a server that it never leaves.  The *generator* decides what happens when: it waits, yields a
+most one session, on one server at a time.  The *generator* decides what happens when: it waits, yields a
 *step*, and then finds the step's outcome in `worker.outcome`.  A step performs and records one operation.
 
 The rules:
@@ -170,6 +170,7 @@ class Worker(threading.Thread):
         error: Why the last attempt to open a session failed, if it did.
         deadline_s: For the operations of its next session.
         in_burst: Whether it belongs to a burst.
+        via: How it finds the primary, if it is the application's client.
         interrupt: Ends the call in progress, from any thread.  `Workload.open` sets it, if the client can do that.
     """
 
@@ -188,12 +189,13 @@ class Worker(threading.Thread):
         self.error: Exception | None = None
         self.deadline_s = workload.options.deadline_s
         self.in_burst = False
+        self.via: str | None = None
         self.interrupt: Callable[[], None] = lambda: None
 
     def run(self) -> None:
         try:
             for step in self._generator(self):
-                self.outcome = step(Caller(self.host, self.session)) if self.open() else None
+                self.outcome = step(Caller(self.host, self.session, self.via)) if self.open() else None
                 if self.stopping.is_set():
                     break
                 if self.session is not None and not self.session.usable:

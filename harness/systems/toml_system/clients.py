@@ -66,12 +66,18 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class CommandClients:
-    """Implements `Clients` and `CostlyClients`.  With `driver`, a `command` answers requests line by line."""
+    """Implements `Clients` and `CostlyClients`.  With `driver`, a `command` answers requests line by line.
 
-    def __init__(self, port: int, not_written: Collection[int] = (), *, driver: bool = False) -> None:
+    With `via`, the drivers are those of the application's client.
+    """
+
+    def __init__(
+        self, port: int, not_written: Collection[int] = (), *, driver: bool = False, via: bool = False
+    ) -> None:
         self._port = port
         self._not_written = not_written
         self._driver = driver
+        self._via = via
         self._warnings: set[str] = set()
         self._starts_s: list[float] = []
         self._start_cpu_s = math.inf
@@ -83,7 +89,7 @@ class CommandClients:
             return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
         session = DriverRegisters(connect(self._port), deadline_s)
         try:
-            opened = session.open(burst=burst, start_s=self._known_start_s())
+            opened = session.open(burst=burst, via=self._via, start_s=self._known_start_s())
         except (ClientError, TimeoutError):
             session.close()
             raise
@@ -122,9 +128,9 @@ class _HostSession(ClientSession):
 class DriverRegisters(_HostSession):
     """Implements `ListClient` with a long-lived process."""
 
-    def open(self, *, burst: bool, start_s: float) -> Response:
+    def open(self, *, burst: bool, via: bool, start_s: float) -> Response:
         """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
-        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, start_s=start_s)
+        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, via=via, start_s=start_s)
         if response.error:
             raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:

@@ -20,7 +20,8 @@ The rules:
 3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes.  It is never part of an answer.
 4.  This program kills its clients and exits when its stdin is closed, as happens however its parent ends.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
-6.  Bursts have drivers of their own, so they never delay other sessions.
+6.  Bursts have drivers of their own, so they never delay other sessions.  So has the application's client, whose
+    drivers get the variable ONETHRONE_VIA.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ import contextlib
 import json
 import os
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -266,7 +268,7 @@ class DriverPool:
 
 
 class Session:
-    """One connection.  `pools` has the usual one and that of bursts; none if each request runs a command."""
+    """One connection.  `pools` has the usual one, that of bursts and the application's; none without a driver."""
 
     def __init__(self, commands: Commands, pools: list[DriverPool], connection: socket.socket) -> None:
         self._commands = commands
@@ -302,7 +304,7 @@ class Session:
     def _open(self, request: dict[str, Any]) -> Response:
         if not self._pools or self._driver:
             return {"code": 0}
-        pool = self._pool = self._pools[bool(request.get("burst"))]
+        pool = self._pool = self._pools[2 if request.get("via") else bool(request.get("burst"))]
         pool.known_start_s = float(request.get("start_s", 0))
         try:
             self._driver = pool.take(float(request["within_s"]))
@@ -381,7 +383,8 @@ def bind(address: str, port: int) -> socket.socket:
 
 def listen(commands: Commands) -> None:
     config = commands.config["clients"]
-    pools = [DriverPool(commands, config["command"]) for _ in range(2) if config.get("command")]
+    prefixes = ("", "", f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; ")
+    pools = [DriverPool(commands, prefix + config["command"]) for prefix in prefixes if config.get("command")]
     sessions: list[threading.Thread] = []
     with bind(config["address"], config["port"]) as listener:
         while True:

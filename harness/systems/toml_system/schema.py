@@ -333,6 +333,8 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
     for key in ("write", "read", "read_all"):
         if not clients.command and not getattr(clients, key):
             yield Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
+    if clients.via and not clients.command:
+        yield Problem("clients", "via", "needs command, the driver that gets it as the variable ONETHRONE_VIA")
     if clients.append and not ("{key}" in clients.append and "{value}" in clients.append):
         yield Problem("clients", "append", "needs {key} and {value}; if a setting is named key, rename it")
     for key in ("write", "read", "read_all", "append", "not_written"):

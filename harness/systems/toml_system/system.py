@@ -60,6 +60,7 @@ from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import parse, read_document
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
+from onethrone.harness.workloads.interface import Application
 from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
@@ -261,8 +262,13 @@ class TomlSystem:
         if clients is None:
             return None
         sessions = CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
+        application = Application(clients.via, CommandClients(clients.port, driver=True, via=True))
         return ClientSpec(
-            sessions, read_mode=clients.read_mode, leader_reads=True, committed_reads=clients.committed_reads
+            sessions,
+            read_mode=clients.read_mode,
+            leader_reads=True,
+            committed_reads=clients.committed_reads,
+            application=application if clients.via else None,
         )
 
     def server(self, host: str) -> ServerSpec:
@@ -420,6 +426,7 @@ class TomlSystem:
             and {
                 "address": address,
                 "port": file.clients.port,
+                "via": fill(file.clients.via, values),
                 **{
                     name: fill(getattr(file.clients, name), values) for name in ("command", *clients_on_host.OPERATIONS)
                 },

@@ -139,6 +139,8 @@ class ClientsTable(msgspec.Struct, frozen=True):
 
     command: str = ""
     """A long-lived process that answers a line for each request.  It replaces the commands below."""
+    via: str = ""
+    """How an application finds the primary.  One more driver gets this as ONETHRONE_VIA, and writes that way."""
     read_mode: str = ""
     """What the system calls the way in which the clients read, for the report."""
     committed_reads: bool = False

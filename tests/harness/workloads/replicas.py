@@ -14,8 +14,8 @@ HOSTS = ("n1", "n2", "n3")
 
 
 def recording(history: Writer) -> Record:
-    return lambda process, kind, f, value, server, error, age_ns: history.append(
-        process, kind, f, value, time=time.monotonic_ns() - age_ns, server=server, error=error
+    return lambda process, kind, f, value, server, error, age_ns, via: history.append(
+        process, kind, f, value, time=time.monotonic_ns() - age_ns, server=server, error=error, via=via
     )
 
 

@@ -28,6 +28,7 @@ class Row(NamedTuple):
     server: str | None
     error: str | None
     age_ns: int
+    via: str | None
 
 
 class Puts(Client):

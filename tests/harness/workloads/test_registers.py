@@ -14,7 +14,7 @@ from onethrone.checker.history import Op, Writer, read
 from onethrone.harness import ConnectionLost, ConnectionRefused, UsageError
 from onethrone.harness.workloads import registers
 from onethrone.harness.workloads.bursts import Burst
-from onethrone.harness.workloads.interface import ClientNotStarted, Connect
+from onethrone.harness.workloads.interface import Application, ClientNotStarted, Connect, OperationFailed
 from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import RECONNECT_PAUSE_S, UnusableClients, WorkloadOptions
 from tests.harness.workloads.replicas import HOSTS, Replicas, recording
@@ -360,3 +360,29 @@ def test_a_burst_uses_the_sessions_that_it_has_prepared_unless_they_are_lost(
         until(lambda: burst.sent >= 3)
         assert work.stop()
     assert (len(opened), burst.sent) == (8 if are_lost else 5, 3)
+
+
+def test_the_applications_client_names_no_server_and_leaves_a_host_on_which_it_fails(tmp_path: Path) -> None:
+    class Proxied(Kept):
+        def connect(self, connect: Connect, deadline_s: float) -> Kept:
+            return self if str(connect(0)) == "n1" else Kept(writing=refuse)
+
+    def refuse() -> None:
+        raise OperationFailed("no route to the proxy")
+
+    proxied = Proxied()
+    connect: Any = lambda host, _: host  # noqa: E731
+    with Writer(tmp_path / "history.jsonl") as history:
+        application = Application("proxy:5000", proxied)
+        work = RegisterWorkload(
+            HOSTS, Kept(), connect, recording(history), WorkloadOptions(), ClusterNews(), application=application
+        )
+        work.start()
+        until(lambda: len(proxied.written) > 1)
+        assert work.stop()
+    answers = [op for op in read(tmp_path / "history.jsonl") if op.via and op.type != "invoke"]
+    assert [(op.type, op.server, op.via) for op in answers[:2]] == [
+        ("fail", None, "proxy:5000"),
+        ("ok", None, "proxy:5000"),
+    ]
+    assert [op.value for op in answers[1:]] == proxied.written
