@@ -3,7 +3,7 @@
 The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
 
     class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port", "bad link"
-              "wrong name" or "removed server"
+              "wrong name", "stopped program" or "removed server"
     members   the gray servers;   links   the gray links, each as [sender, receiver]
     role      "leader" if a server that it was aimed at led when it began; otherwise "follower"
     shape, port   as in its op;   until   when it ended, in nanoseconds of the run
@@ -47,7 +47,13 @@ TOO_OLD = Reason("old-history", "this history is from before gray faults were ju
 MAY_BE_LIMIT = Reason("in-doubt", "it is unclear whether the fault of a known limit was active all that time")
 
 LINKS_NAMED_MAX = 3
-_ON_HOSTS = {"clock": "skewed clock", "disk": "bad disk", "data": "bad disk", "cpu": "throttled CPU"}
+_ON_HOSTS = {
+    "program": "stopped program",
+    "clock": "skewed clock",
+    "disk": "bad disk",
+    "data": "bad disk",
+    "cpu": "throttled CPU",
+}
 
 
 def doubts(table: Table, majority: Majority, since: int, until: int) -> Iterator[Doubt]:

@@ -202,6 +202,16 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """Whether it stays all the same while it reaches every replica."""
     replicas_required: Count = 0
     """How many replicas a primary must reach to acknowledge a write."""
+    synchronous: bool = False
+    """Whether only a synchronous standby is promoted, and commits wait for it."""
+    agent: str = ""
+    """The program beside each server that holds its lock, and promotes and demotes it, such as "patroni"."""
+    settle_s: Bound = 0.0
+    """For how long a replica must have followed before the deciders know that they can promote it."""
+    rewinds: bool = True
+    """Whether a member that has diverged from the primary is made to follow it all the same."""
+    rewind_setting: str = ""
+    """The setting that would allow that, such as "use_pg_rewind"; for messages."""
     loss_setting: str = ""
     """The setting that would limit lost writes, such as "synchronous_mode_strict"; for messages."""
     fencing_setting: str = ""
@@ -394,6 +404,11 @@ class RunOp(msgspec.Struct):
         names = self.replication.deciders if self.replication else ()
         services = [host for host, service in self.services.items() if service.name in names]
         return sorted([*services, *(host for host in self.ensemble if host in names)], key=self.sid)
+
+    @property
+    def deciders_needed(self) -> int:
+        """How many of them must agree on a failover."""
+        return max(len(self.deciders) // 2 + 1, self.replication.quorum if self.replication else 0)
 
     def at_fast_bounds(self) -> RunOp:
         """Returns the run as if its divided timeouts were the user's own settings."""
@@ -760,6 +775,8 @@ class FaultOp(msgspec.Struct, gc=False):
     port: int | None = None
     targets: list[str] = []
     """The hosts that it was aimed at."""
+    process: str | None = None
+    """The one program of each server that it hits, if it does not hit all."""
     scenario: str = ""
     """The occurrence that it belongs to, such as "stale-voter.3"."""
     runs_ordinarily: bool | None = None

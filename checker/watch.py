@@ -15,7 +15,8 @@ stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when eve
 2.  for 1.2 times `detect_s` instead, if a fault has just started and the leader is still the same: the failure detector
     may be about to fire.  Likewise in full recovery, after which nobody is watching;
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
-4.  in a recovery phase, until `convergence` has seen that recovery.
+4.  in a recovery phase, until `convergence` has seen that recovery;
+5.  with a primary, until its replicas have followed for `settle_s`, and one that may have diverged has had its chance.
 
 A group without a healthy majority needs no leader, so it is stable.  If it only has poor links, it first gets
 `SLOW_ELECTION` to elect one all the same.  Beside something gray, any leader will do.
@@ -194,7 +195,9 @@ class ConvergenceWatch(Watch):
         live = self._live
         is_unnoticed = live.elected_at < live.fault_started_at
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
-        return now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
+        settle_s = live.run.replication.settle_s if live.run and live.run.replication else 0
+        is_settled = now_ns - live.joined_at >= settle_s * 1e9
+        return is_settled and now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         if self._is_too_early(run, now_ns):
@@ -207,7 +210,9 @@ class ConvergenceWatch(Watch):
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
         boots = [boot.after(round(PAST_BOUND * run.boot_ns)) for group in groups for boot in _boots(group)]
-        if any(clock_runs(group, duty, now_ns) for group, duty in duties) or any(now_ns < time for time in boots):
+        if any(clock_runs(group, duty, now_ns) for group, duty in duties) or now_ns < max(
+            [_may_rejoin_until(table), *boots]
+        ):
             return ""
         if self._has_stayed_stable(groups, now_ns):
             return BOUND if duties or boots or is_changing else CONVERGED
@@ -322,6 +327,14 @@ def _boots(table: Table) -> list[Intervals]:
         free = table.when("recovering", of=host).may - table.when(*EFFECTS).may - repairs
         times.append(Intervals(free.overlapping(LAST, FOREVER)) - table.when("outsider", of=host).may)
     return [boot for boot in times if LAST in boot]
+
+
+@derived
+def _may_rejoin_until(table: Table) -> int:
+    """Until when a member that may have diverged gets to show that it has not.  It gets one bound without a fault."""
+    spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for _, extent in table.rows("diverged"))
+    free = [times - table.when(*EFFECTS).may for times in spans]
+    return max((times.after(table.run.convergence_ns) for times in free if LAST in times), default=0)
 
 
 @derived

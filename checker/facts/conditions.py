@@ -13,20 +13,24 @@ The rules:
     the same faults and voters explain each brief change only once, so a server that comes and goes hides nothing.
 3.  While members change, a healthy majority must be a quorum of every possible configuration, without the servers that
     are still joining.  A leader needs a quorum of only one.  A removed server *lingers* while it can reach a member.
+
+A primary and its replicas do not vote, so `PrimaryConditions` has other rules for who is in their healthy majority.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property, lru_cache, partial
 from typing import Final, NamedTuple
 
+from onethrone.checker.facts import replicas
 from onethrone.checker.facts.fact import EFFECTS, IMPAIRING, ON_LINKS, Fact, View
 from onethrone.checker.facts.intervals import Intervals, Timeline
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.quorums import Quorum
+from onethrone.checker.schema import Replication
 
 Hosts = frozenset[str]
 NOBODY: Final[Hosts] = frozenset()
@@ -49,6 +53,9 @@ class Rules(NamedTuple):
     reports_followers: bool
     has_complete_reports: bool
     has_sizes: bool
+    replication: Replication | None = None
+    deciders: Hosts = NOBODY
+    deciders_needed: int = 0
 
 
 class Majority(NamedTuple):
@@ -60,6 +67,11 @@ class Majority(NamedTuple):
     """Who is impaired or offline, and which links are bad; empty if the majority is apart."""
     lingering: Hosts
     undecided: Hosts
+    primary: str = ""
+    deciders: Hosts = NOBODY
+    """Those that are healthy and connected, if they are enough."""
+    is_read_only: bool = False
+    """Whether the primary may lack the replicas that it needs to acknowledge a write."""
 
     @property
     def is_gray(self) -> bool:
@@ -117,7 +129,9 @@ class Conditions:
         """The healthy majorities; None if there is none."""
         recovering = self.hosts("recovering")
         links = [fact for kind in ON_LINKS for fact in self._by_kind[kind] if {fact.host, fact.peer} <= self.voters]
-        if not (hosts := self._connected(self.healthy - recovering, links)):
+        joining = self.hosts("joining")
+        hosts = _connected(self.healthy - recovering, links, lambda some: self.quorum.is_quorum(some - joining))
+        if not hosts:
             return None
         near, gray = self.within_reach(hosts), set()
         if near - hosts - (recovering & self.healthy) or any({fact.host, fact.peer} <= near for fact in links):
@@ -127,42 +141,22 @@ class Conditions:
         undecided = self.hosts("undecided") & (self.voters if gray else hosts)
         return Majority(hosts, frozenset(gray), frozenset(lingering), undecided)
 
-    def _connected(self, healthy: Hosts, bad_links: list[Fact]) -> Hosts:
-        """The union of the quorums without a bad link.  They lack a host that has one, or all its peers."""
-        joining, peers = self.hosts("joining"), defaultdict(set)
-        for link in bad_links:
-            peers[link.host].add(link.peer)
-            peers[link.peer].add(link.host)
-        connected, untried = NOBODY, [healthy]
-        for _ in range(SEARCH_MAX):
-            if not untried:
-                break
-            hosts = untried.pop()
-            if not hosts <= connected and self.quorum.is_quorum(hosts - joining):
-                count, worst = max((len(peers[host] & hosts), host) for host in hosts)
-                if count:
-                    untried += [hosts - peers[worst], hosts - {worst}]
-                else:
-                    connected |= hosts
-        return connected
-
     def _can_disturb(self, host: str, others: Hosts) -> bool:
         return any(not {(host, other), (other, host)} <= self._drops for other in others - {host})
 
     def within_reach(self, hosts: Hosts) -> Hosts:
         """Returns these hosts, and the voters that are neither offline nor wholly cut off from them."""
-        while more := {host for host in self.voters - self.offline - hosts if self._can_disturb(host, hosts)}:
+        return self._spread(hosts, self.voters)
+
+    def _spread(self, hosts: Hosts, among: Hosts) -> Hosts:
+        while more := {host for host in among - self.offline - hosts if self._can_disturb(host, hosts)}:
             hosts |= more
         return hosts
 
     @cached_property
     def expected(self) -> Majority | None:
         """The healthy majorities among the decided voters, if only faults had happened.  None if faults leave none."""
-        crashed = self.hosts("crashed") & self.settled - self.hosts("recovering")
-        unexplained = [Fact(kind, host) for host in crashed for kind in ("absent", "stopped")]
-        if not self.rules.has_sizes:
-            unexplained += [fact for kind in UNSIZED for fact in self._by_kind[kind]]
-        majority, decided = self.without(unexplained).majority, self.hosts("voter")
+        majority, decided = self._explained().majority, self.hosts("voter")
         if majority is None:
             has_faults = self.hosts(*EFFECTS, "stopping") or (self.stopped & decided) - self.hosts("crashed")
             is_only_change = self.settled != self.voters and not has_faults
@@ -170,12 +164,21 @@ class Conditions:
         gray = frozenset(fact for fact in majority.gray if {fact.host, fact.peer or fact.host} <= decided)
         return Majority(majority.hosts & decided, gray, majority.lingering - decided, NOBODY)
 
+    def _explained(self) -> Conditions:
+        crashed = self.hosts("crashed") & self.settled - self.hosts("recovering")
+        unexplained = [Fact(kind, host) for host in crashed for kind in ("absent", "stopped")]
+        if not self.rules.has_sizes:
+            unexplained += [fact for kind in UNSIZED for fact in self._by_kind[kind]]
+        return self.without(unexplained)
+
     def has_quorum(self, leader: str, followers: Hosts) -> bool:
         """Whether a leader may form a quorum with those of these hosts that it can talk with."""
         may_work_unreported = not (self.rules.reports_followers and self.rules.has_complete_reports)
         running = followers - (self.stopped if may_work_unreported else self.offline)
-        reached = [host for host in running if (host, leader) not in self._drops and (leader, host) not in self._drops]
-        return self.quorum.may_be_quorum([leader, *reached])
+        return self.quorum.may_be_quorum([leader, *self._talking_with(leader, running)])
+
+    def _talking_with(self, host: str, others: Hosts) -> Hosts:
+        return frozenset([one for one in others if (one, host) not in self._drops and (host, one) not in self._drops])
 
     def leaders(self, parties: Iterable[Party]) -> Hosts:
         """Returns the servers that lead a quorum.  In a system that reports no followers, every voter counts as one."""
@@ -200,8 +203,156 @@ class Conditions:
         return False
 
 
-_conditions = lru_cache(maxsize=4096)(Conditions)
-"""The same few conditions recur, in a run and from run to run."""
+class PrimaryConditions(Conditions):
+    """The conditions of a primary and its replicas, whose failover others decide (docs/judging.md, "Primaries").
+
+    Enough healthy, connected deciders *back* a member if they all have good links to it.  If the run has no deciders,
+    every member is backed.  The healthy majority is the first of these that applies:
+
+    1.  The backed replicas, if a failover is due: the primary is offline, or is cut off from the deciders and may not
+        stay, and one of those replicas is eligible and had caught up (`checker.facts.replicas`).  In synchronous mode
+        that must hold for each one that may be the standby.
+    2.  A healthy primary, with the replicas that it reaches.  It must be backed; or still lead, and need no lock.
+    3.  None.
+
+    Settings that rule out every failover do not count in rule 1, so they are no excuse.  The majority is gray beside a
+    decider that half works, or a bad link of a server that is to lead.  A replica that is cut off disturbs nobody.
+    """
+
+    def __init__(self, rules: Rules, facts: frozenset[Fact]) -> None:
+        super().__init__(rules, facts)
+        assert rules.replication is not None
+        self.settings = rules.replication
+        self.primary = min(self.hosts("primary"), default="")
+        self._replicas = self.voters - {self.primary}
+        self._fit = self.healthy - self.hosts("recovering", "diverged")
+        self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
+        self._needed = min(rules.deciders_needed, len(rules.deciders))
+        if self.lacks_deciders:
+            self._needed = min(len(rules.deciders) // 2 + 1, len(rules.deciders - {self.primary}))
+
+    @property
+    def lacks_deciders(self) -> bool:
+        """Whether the primary is offline, and all the deciders on other hosts would be too few to replace it."""
+        others = self.rules.deciders - {self.primary}
+        return self.primary in self.offline and bool(self.rules.deciders) and len(others) < self.rules.deciders_needed
+
+    @property
+    def lacks_candidates(self) -> bool:
+        """Whether the primary is offline, and the settings never promote any of its replicas."""
+        return self.primary in self.offline and self._replicas.issubset(self.settings.ineligible)
+
+    @cached_property
+    def majority(self) -> Majority | None:
+        """The healthy majority; None if there is none."""
+        primary, backed = self.primary, frozenset(filter(self._is_backed, self._fit))
+        if not primary:
+            return self._majority(backed, backed) if backed == self.voters else None
+        if self._is_failover_due(backed):
+            running = self._replicas - self.offline
+            near = [host for host in running if not self._needed or self._can_disturb(host, self._deciding)]
+            return self._majority(backed - {primary}, frozenset(near) | backed - {primary})
+        reached = self._linked_with(primary, self._fit)
+        needs_no_lock = not self.settings.holds_lock or (self.settings.failsafe and reached == self.voters)
+        if primary in backed or (primary in self._fit & self.hosts("leads") and needs_no_lock):
+            told = {host for host in backed if self._linked_with(host, self._deciding) == self._deciding}
+            return self._majority(reached & {primary, *told, *self.hosts("caught-up")}, frozenset([primary]))
+        return None
+
+    def _is_failover_due(self, backed: Hosts) -> bool:
+        eligible = self._replicas if self.lacks_candidates else self._replicas.difference(self.settings.ineligible)
+        successors = backed & eligible & self.hosts("caught-up")
+        is_lost = self.primary in self.offline or self._is_cut_off(self.primary)
+        may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped  # it restarts in place
+        return is_lost and not may_hold_lock and bool(successors) and self.hosts("standby") & eligible <= successors
+
+    def _majority(self, hosts: Hosts, contenders: Hosts) -> Majority:
+        near = self._spread(self._deciding, self.rules.deciders) | contenders
+        gray = {fact for fact in self._links if {fact.host, fact.peer} <= near}
+        gray |= {Fact("gray", host) for host in near & self.hosts(*IMPAIRING, "recovering")}
+        required = self.settings.replicas_required
+        may_hang = self.primary in hosts and bool(self.hosts("standby") - hosts - self.hosts("down", "stopped"))
+        is_read_only = len(hosts) <= required or bool(required and gray) or may_hang
+        return Majority(hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only)
+
+    @cached_property
+    def _deciding(self) -> Hosts:
+        return self._agreeing(self.rules.deciders, self._needed)
+
+    def _agreeing(self, deciders: Hosts, needed: int) -> Hosts:
+        """The union of the sets of so many healthy deciders without a bad link."""
+        healthy = deciders - self.hosts(*IMPAIRING)
+        return _connected(healthy, self._links, lambda some: len(some) >= max(1, needed))
+
+    def _linked_with(self, host: str, others: Hosts) -> Hosts:
+        ends = [{link.host, link.peer} for link in self._links]
+        return frozenset([other for other in others if {host, other} not in ends])
+
+    def _is_backed(self, host: str) -> bool:
+        return not self._needed or bool(self._agreeing(self._linked_with(host, self.rules.deciders), self._needed))
+
+    def _is_cut_off(self, host: str) -> bool:
+        """Whether the deciders have to give this server up."""
+        if self.settings.holds_lock:
+            return not (self.has_quorum(host, NOBODY) if host in self.hosts("leads") else self._reaches_store(host))
+        apart = self.rules.deciders - self._talking_with(host, self.rules.deciders)
+        return bool(self._agreeing(apart, self.rules.deciders_needed))
+
+    def _reaches_store(self, host: str) -> bool:
+        """Any server of the store passes a request on."""
+        store = self.rules.deciders
+        return not store or 2 * len(self._spread(self._talking_with(host, store - self.stopped), store)) > len(store)
+
+    def within_reach(self, hosts: Hosts) -> Hosts:
+        """Returns these hosts, and the members and deciders that are neither offline nor wholly cut off from them."""
+        return self._spread(hosts, self.voters | self.rules.deciders)
+
+    @cached_property
+    def expected(self) -> Majority | None:
+        """The healthy majority, if only faults had happened.  None if faults leave none."""
+        return self._explained().majority
+
+    def has_quorum(self, leader: str, followers: Hosts) -> bool:
+        """Whether a primary may stay.  Failsafe mode forgets the replicas that no longer register with the store."""
+        if not self.settings.holds_lock or self._reaches_store(leader):
+            return True
+        registered = frozenset(filter(self._reaches_store, self.voters - self.offline))
+        return self.settings.failsafe and self._talking_with(leader, registered) == registered
+
+    def leaders(self, parties: Iterable[Party]) -> Hosts:
+        """Returns the servers that lead, except those that the deciders have to replace."""
+        staying = self.majority.hosts if self.majority else NOBODY
+        return frozenset(host for host in super().leaders(parties) if host in staying or not self._is_cut_off(host))
+
+    def has_converged(self, parties: Iterable[Party]) -> bool:
+        """Whether the group has the primary that it must have."""
+        return super().has_converged(party for party in parties if self.leaders([party]))
+
+
+def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts], bool]) -> Hosts:
+    """The union of the quorums without a bad link.  They lack a host that has one, or all its peers."""
+    peers = defaultdict(set)
+    for link in bad_links:
+        peers[link.host].add(link.peer)
+        peers[link.peer].add(link.host)
+    connected, untried = NOBODY, [healthy]
+    for _ in range(SEARCH_MAX):
+        if not untried:
+            break
+        hosts = untried.pop()
+        if not hosts <= connected and is_quorum(hosts):
+            count, worst = max((len(peers[host] & hosts), host) for host in hosts)
+            if count:
+                untried += [hosts - peers[worst], hosts - {worst}]
+            else:
+                connected |= hosts
+    return connected
+
+
+@lru_cache(maxsize=4096)
+def _conditions(rules: Rules, facts: frozenset[Fact]) -> Conditions:
+    """The same few conditions recur, in a run and from run to run."""
+    return (PrimaryConditions if rules.replication else Conditions)(rules, facts)
 
 
 @derived
@@ -214,8 +365,12 @@ def conditions(table: Table, view: View) -> Timeline[Conditions]:
         reports_followers="convergence" not in run.unjudged,
         has_complete_reports=run.complete_reports is not False,
         has_sizes=run.known_limits is not None,
+        replication=run.replication,
+        deciders=frozenset(run.deciders),
+        deciders_needed=run.deciders_needed,
     )
-    return table.timeline(KINDS, view, partial(_conditions, rules))
+    kinds = (*KINDS, *replicas.KINDS, "leads") if run.replication else KINDS
+    return table.timeline(kinds, view, partial(_conditions, rules))
 
 
 @derived
@@ -249,7 +404,18 @@ def expected_majority(table: Table, view: View) -> Timeline[Majority | None]:
 @derived
 def parties(table: Table, view: View) -> Timeline[frozenset[Party]]:
     """Returns who leads whom at each instant, by the servers' reports."""
-    return table.timeline(("leads", "follows"), view, _parties)
+    return table.timeline(("leads", "follows"), view, _cascades if table.run.replication else _parties)
+
+
+def _cascades(roles: frozenset[Fact]) -> frozenset[Party]:
+    """A replica may stream from another replica."""
+    found = set()
+    for leader, direct in _parties(roles):
+        hosts = direct
+        while more := {role.host for role in roles if role.peer in hosts - {leader}} - hosts:
+            hosts |= more
+        found.add(Party(leader, hosts))
+    return frozenset(found)
 
 
 @lru_cache(maxsize=4096)

@@ -8,7 +8,7 @@ from typing import Final, Literal, NamedTuple
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.results import Reason
 
-SLOWING: Final = ("clock", "disk", "cpu", "name")
+SLOWING: Final = ("clock", "disk", "cpu", "name", "program")
 """The effects on a host under which its server goes on, but may be late."""
 ON_HOSTS: Final = ("down", "paused", "data", *SLOWING)
 ON_LINKS: Final = ("drops", "degraded", "names")

@@ -4,6 +4,8 @@ The model.  The checker knows no fault by name.  Each op lists the fault's *effe
 
     down, paused                   the host's server does not run, or stands still
     clock, disk, cpu, data, name   it runs with a bad clock, disk, CPU or data, or cannot look up its own name
+    program                        one of its programs is frozen or dead.  If that is `Replication.agent`, the server
+                                   can neither keep a lock nor step down, and so counts as `paused`
     drops, degraded, names         it receives nothing from its peer, has a bad link from it, or a wrong name for it
     no-clients                     clients cannot rely on reaching the host
     unknown                        an effect that this version does not know: it may do anything to the host
@@ -163,6 +165,8 @@ class Fault:
         is_old = self._run.client_timeout_s is None  # it only shows that a cut of clients has no effects
         if self.value.cuts_clients or (is_old and not facts):
             facts.update(Fact("no-clients", host) for host in self.value.hosts if host in self._run.ensemble)
+        if self._run.replication and self.value.process == self._run.replication.agent:
+            facts = {fact._replace(kind="paused") if fact.kind == "program" else fact for fact in facts}
         if value.runs_ordinarily:
             store = self._run.voters if self._run.lease else []  # it may expire leases by its wall clock
             facts = {fact for fact in facts if fact.kind != "clock" or fact.host in store}

@@ -124,8 +124,8 @@ class LiveTable:
         """Drops the faults that were over, and the reports that were replaced, this long ago.  No clock may run."""
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
         del record.clients[:-1]
-        if table.ops("reconfigure") or table.when("data").may:  # these leave facts that depend on old reports
-            return
+        if table.ops("reconfigure") or table.when("data").may or table.run.replication:
+            return  # these leave facts that depend on old reports
         lasting = {one.fault for one in names.wrong_times(table) if one.over > then}
         faults = [fault for fault in table.faults if fault.until > then or fault in lasting]
         kept = {id(op) for fault in faults for op in fault.ops}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from onethrone.checker.facts import candidates, doubts, members, servers, services, sizes, starvation
+from onethrone.checker.facts import candidates, doubts, members, replicas, servers, services, sizes, starvation
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import Record
 from onethrone.checker.facts.table import Table
@@ -19,6 +19,7 @@ FACTS = (
     servers.crashes,
     servers.recoveries,
     members.facts,
+    replicas.facts,
     services.facts,
     candidates.facts,
 )

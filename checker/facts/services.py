@@ -9,7 +9,8 @@ The rules:
 
 1.  While a service is down, and for one bound after that, the waits and the exits of its users are in doubt.
 2.  The same holds while a fault has an effect on the service, or on a user's link to it.  Nothing says how much a user
-    needs it, so even a verified fault neither convicts nor acquits.
+    needs it, so even a verified fault neither convicts nor acquits.  A decider is the exception: what a fault on it
+    means is known (`checker.facts.conditions`).
 3.  A history of version 0.4 states neither users nor restarts.  There, an exit concerns everybody until the end.
 
     proxy         exits        starts
@@ -47,10 +48,11 @@ def facts(table: Table) -> Rows:
 
 @derived
 def users(table: Table, host: str) -> frozenset[str]:
-    """Returns a host, and all that use it.  Candidates use their store."""
+    """Returns a host, and all that use it.  Candidates use their store, and members their deciders."""
     run, found = table.run, {host}
     uses = {(op.value.host, op.value.to) for op in table.ops("connected")}
     uses.update((candidate, voter) for candidate in run.candidates for voter in run.voters)
+    uses.update((voter, decider) for voter in run.voters for decider in run.deciders if decider in run.services)
     for service, entry in run.services.items():
         uses.update((user, service) for user in (run.ensemble if entry.used_by is None else entry.used_by))
     while more := {user for user, used in uses if used in found} - found:
@@ -72,6 +74,7 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
     for fact, extent in table.rows("service-down"):
         reason = Reason("service-exited", f"the service {names.get(fact.host, fact.host)} had exited by itself")
         yield reason, extent.may, users(table, fact.host) if fact.host in names else None
+    names = {host: name for host, name in names.items() if host not in table.run.deciders}
     for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS) if names else ():
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
             if service in names and user in users(table, service):

@@ -19,6 +19,7 @@ The rules:
 4.  A custom workload may write rarely, and find its connection dead long after a fault.  So a time without a write
     makes the run unknown only if two tries through one server failed after the majority's bound for converging.
 5.  A leader that steps down on request starts the clock again.  One that falls by itself, or stays, does not.
+6.  Nothing is due while a primary may lack the replicas that its settings require.
 """
 
 from __future__ import annotations
@@ -131,7 +132,7 @@ def _harsh_duties(table: Table, faults: View) -> Iterator[Duty]:
 
 def _duties(table: Table, majorities: Timeline[Majority | None], cuts: View) -> Iterator[tuple[Majority, Duty]]:
     for since, until, majority in majorities.within(table.started_at, min(table.shutdown_at, table.stopping_at)):
-        if majority:
+        if majority and not majority.is_read_only:
             for span in _reachable(table, majority.hosts, cuts).within(since, until):
                 yield majority, Duty(majority.hosts, *span, bound_ns(table.run))
 
@@ -192,10 +193,10 @@ def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = F
     `has_led`: it was the leader when the write came.  Losing the lead within a healthy majority is no excuse.
     """
     majority = certain_majority(table).at(time)
-    if majority is None or time in table.when("no-clients", of=server).may:
+    if majority is None or majority.is_read_only or time in table.when("no-clients", of=server).may:
         return False
     servers = majority.hosts
-    if table.run.leader_reads and not (has_led and server in servers):
+    if (table.run.leader_reads or table.run.replication) and not (has_led and server in servers):
         # A gray leader outside the majority counts, if no member leads.
         followed = frozenset(leader for leader, hosts in parties(table, "recorded").at(time) if hosts & servers)
         servers = followed & servers or followed
@@ -226,7 +227,7 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
     served, duties = writes.served(table), [duty for _, duty in _duties(table, majorities, "may")]
     phases = {phase: (since, until) for since, until, phase in table.phases if phase in RECOVERY_NAMES}
     for phase, (began, ended) in phases.items():
-        if not majorities.where().overlapping(began, ended):
+        if not majorities.where(lambda one: one and not one.is_read_only).overlapping(began, ended):
             continue
         reason = Reason("no-recovery", f"{RECOVERY_NAMES[phase]} did not end with an acknowledged write")
         duty = next((duty for duty in reversed(duties) if duty.since < ended), None)

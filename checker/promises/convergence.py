@@ -30,6 +30,7 @@ from onethrone.checker import account, failovers, gray_faults, name_outages, wit
 from onethrone.checker.facts import names, sizes, writes
 from onethrone.checker.facts.conditions import (
     Majority,
+    PrimaryConditions,
     certain_majority,
     conditions,
     converged,
@@ -162,8 +163,9 @@ def boots(table: Table, host: str) -> Iterator[Intervals]:
 
 @derived
 def _gave_up(table: Table, host: str) -> Intervals:
-    """When a server has not rejoined with the data that a fault left it.  Nothing says that it must."""
-    return table.when("recovering", of=host).sure & table.when("changed", of=host).sure
+    """When a server has not rejoined with the data that a fault or a failover left it.  Nothing says that it must."""
+    damaged = table.when("recovering", of=host).sure & table.when("changed", of=host).sure
+    return damaged | table.when("diverged", of=host).sure
 
 
 def _slow_boots(table: Table) -> Iterator[Reason]:
@@ -178,7 +180,16 @@ def _slow_boots(table: Table) -> Iterator[Reason]:
 
 def has_recovered(table: Table, phase: str) -> bool:
     """Whether a majority was seen to converge in this recovery phase, after the last fault that started in it."""
-    return any(not starved for starved in _recoveries(table, phase))
+    return any(not starved for starved in _recoveries(table, phase)) or _is_spared(table, phase)
+
+
+def _is_spared(table: Table, phase: str) -> bool:
+    """Whether a primary had nothing to show.  No schedule knows which replica is stale, or is the standby."""
+    if phase != "majority" or table.run.replication is None:
+        return False
+    ends = [until - 1 for _, until in _after_last_fault(table, phase)]
+    majorities = [(conditions(table, "sure").at(time).expected, time) for time in ends]
+    return any(not one or (one.gray and time in converged(table, "sure", "may")) for one, time in majorities)
 
 
 def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
@@ -237,6 +248,8 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
             "lasting leader",
             f"{plural(brief, 'leader')} fell within {seconds(table.run.detection_ns)} s; {roles}",
         )
+    if isinstance(now, PrimaryConditions) and (cause := _describe_obstacle(table, now)):
+        roles += f"; the settings rule out every failover: {cause}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'beside {gray_faults.describe(gray)}, ' if gray else ''}{', '.join(members)} had no {lack} for "
@@ -247,13 +260,26 @@ def _accuse(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -
     numbers = {
         "brief_leaders": brief or None,
         "leaders": len(leading) or None,
-        "recovered_s": seconds(wait.until) if wait.until in duty.met else None,
+        "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
     findings.add_wait(kind, message, ops, wait, gray, **numbers)
 
 
+def _describe_obstacle(table: Table, now: PrimaryConditions) -> str:
+    if now.lacks_deciders:
+        others = len(now.rules.deciders - {now.primary})
+        return f"it takes {table.run.deciders_needed} deciders, and there are only {others} without {now.primary}"
+    return "no replica may be promoted" if now.lacks_candidates else ""
+
+
+def _was_elected(table: Table, wait: Wait) -> bool:
+    """A promotion ends the duty of the replicas."""
+    promotions = (since for _, extent in table.rows("primary") for since, _ in extent.sure)
+    return wait.until in wait.duty.met or wait.until in promotions
+
+
 def _ending(table: Table, wait: Wait) -> str:
-    if wait.until in wait.duty.met:
+    if _was_elected(table, wait):
         return "until one was elected"
     if wait.until == table.judged_until:
         return "until the history ended"

@@ -1,0 +1,196 @@
+"""When a primary has to be replaced, and when it may stay (docs/judging.md, "Primaries")."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.watch import CONVERGED, ConvergenceWatch
+from tests.checker.primary_story import LOCK, PrimaryStory
+from tests.checker.story import cut
+
+DUE, NOT_DUE = ["convergence"], list[str]()
+FROM_DECIDERS = cut("n1", "d1 d2 d3")
+
+
+def failed_over(n: int = 2, **replication: Any) -> PrimaryStory:
+    story = PrimaryStory(n, {"default_faults": True}, **replication)
+    story.kill("n1", 10, 30)
+    story.idles(" ".join(story.hosts[1:]), 10.2)
+    story.promote("n2", 15)
+    return story
+
+
+@pytest.mark.parametrize("replication", [{}, LOCK, {"deciders": []}])
+def test_two_servers_are_enough(replication: dict[str, Any], tmp_path: Path) -> None:
+    story = failed_over(**replication)
+    story.streams("n1", "n2", 33)
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.valid, verdict.failovers) == (True, 1)
+
+
+@pytest.mark.parametrize(
+    ("replication", "before", "broken"),
+    [
+        ({}, None, DUE),
+        ({}, [{"down": ["d1"]}], DUE),
+        ({}, [{"down": ["d1", "d2"]}], NOT_DUE),
+        ({"quorum": 3}, [{"down": ["d1"]}], NOT_DUE),
+        ({}, cut("d1", "d2", "d3"), NOT_DUE),
+        ({}, cut("n2 n3", "d1 d2 d3"), NOT_DUE),
+        ({}, cut("n2 n3", "d1"), ["gray-failures"]),
+        ({}, [{"disk": ["d1"]}], ["gray-failures"]),
+        ({}, cut("n1", "n2"), DUE),
+        ({}, cut("n1", "n2 n3"), NOT_DUE),
+        ({"ineligible": ["n3"]}, cut("n1", "n2"), NOT_DUE),
+        ({"synchronous": True}, None, DUE),
+        ({"synchronous": True}, cut("n1", "n2"), NOT_DUE),
+        ({"settle_s": 5}, None, DUE),
+        ({"settle_s": 15}, None, NOT_DUE),
+        ({"deciders": ["n1", "n2", "n3"]}, None, DUE),
+        ({"deciders": ["n1", "n2", "n3"]}, [{"paused": ["n3"]}], NOT_DUE),
+    ],
+)
+def test_a_dead_primary_must_be_replaced_if_deciders_reach_a_fit_replica(
+    replication: dict[str, Any], before: Any, broken: list[str], tmp_path: Path
+) -> None:
+    story = PrimaryStory(3, **replication)
+    if before:
+        story.hit(before, 5)
+    story.kill("n1", 10)
+    story.idles("n2 n3", 10.2)
+    verdict = story.finish().check(tmp_path)
+    assert verdict.broken == broken
+    assert {reason.code for reason in verdict.unknown} <= {"no-recovery", "not-tested"}
+    assert not any("rule out" in violation.message for violation in verdict.violations)
+
+
+@pytest.mark.parametrize(
+    ("replication", "cause"),
+    [
+        ({"quorum": 4}, "it takes 4 deciders, and there are only 3"),
+        ({"ineligible": ["n2"]}, "no replica may be promoted"),
+        ({"deciders": ["n1", "n2"]}, "it takes 2 deciders, and there are only 1"),
+    ],
+)
+def test_settings_that_rule_out_every_failover_are_a_violation(
+    replication: dict[str, Any], cause: str, tmp_path: Path
+) -> None:
+    story = PrimaryStory(**replication)
+    story.kill("n1", 10)
+    (violation,) = story.finish().check(tmp_path).violations
+    assert cause in violation.message
+
+
+@pytest.mark.parametrize(
+    ("replication", "effects", "broken"),
+    [
+        ({}, cut("n1", "n2"), []),
+        (LOCK, cut("n1", "n2"), []),
+        ({}, FROM_DECIDERS, ["convergence"]),
+        (LOCK, FROM_DECIDERS, ["convergence", "stepping-down"]),
+        (LOCK, cut("n1", "d1 d2"), []),
+        (LOCK | {"failsafe": True}, FROM_DECIDERS, []),
+        (LOCK | {"failsafe": True}, cut("n1", "n2 d1 d2 d3"), ["convergence", "stepping-down"]),
+        ({}, [{"down": ["d1", "d2", "d3"]}], []),
+        (LOCK, [{"down": ["d1", "d2"]}], ["stepping-down"]),
+        (LOCK, [{"paused": ["n1"]}], ["convergence"]),
+        (LOCK, [{"disk": ["n1"]}], []),
+    ],
+)
+def test_when_a_primary_may_stay(replication: dict[str, Any], effects: Any, broken: list[str], tmp_path: Path) -> None:
+    story = PrimaryStory(**replication)
+    story.hit(effects, 10, 40)
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.broken, verdict.valid) == (broken, not broken)
+
+
+@pytest.mark.parametrize(("follows", "broken"), [(True, DUE), (False, NOT_DUE)])
+def test_only_a_replica_of_the_new_primary_has_to_replace_it(follows: bool, broken: list[str], tmp_path: Path) -> None:
+    story = failed_over(3)
+    if follows:
+        story.streams("n3", "n2", 16)
+    story.kill("n2", 18)
+    assert sorted(set(story.finish().check(tmp_path).broken)) == broken
+
+
+@pytest.mark.parametrize(("follows_at", "valid"), [(38, True), (45, False)])
+def test_an_old_primary_that_returns_as_one_has_to_follow(follows_at: int, valid: bool, tmp_path: Path) -> None:
+    story = failed_over()
+    story.promote("n1", 30.5)
+    story.streams("n1", "n2", follows_at)
+    assert story.finish().check(tmp_path).valid is valid
+
+
+@pytest.mark.parametrize(("leads_at", "valid"), [(20, True), (25, False)])
+def test_a_primary_may_restart_in_place(leads_at: int, valid: bool, tmp_path: Path) -> None:
+    story = PrimaryStory(**LOCK)
+    story.kill("n1", 10, 12)
+    story.promote("n1", leads_at)
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.valid, verdict.failovers) == (valid, 0)
+
+
+@pytest.mark.parametrize(
+    ("rewinds", "follower", "valid"), [(False, "n3", True), (True, "n3", False), (False, "n1", False)]
+)
+def test_only_a_member_that_may_have_diverged_need_not_follow(
+    rewinds: bool, follower: str, valid: bool, tmp_path: Path
+) -> None:
+    story = failed_over(3, rewinds=rewinds)
+    story.streams(follower, "n2", 16 if follower == "n3" else 31)
+    assert story.finish().check(tmp_path).valid is valid
+
+
+@pytest.mark.parametrize(("required", "broken"), [(0, ["availability"]), (1, [])])
+def test_writes_are_due_only_with_the_required_replicas(required: int, broken: list[str], tmp_path: Path) -> None:
+    story = PrimaryStory(run={"client_timeout_s": 2}, replicas_required=required)
+    story.kill("n2", 10, 40)
+    story.streams("n2", "n1", 41)
+    for since, until, outcome in ((1, 10, "ok"), (10, 41, "fail"), (41, 62, "ok")):
+        story.writes("n1", since, since, until, outcome)
+    verdict = story.finish().check(tmp_path)
+    assert (verdict.broken, verdict.valid) == (broken, not broken)
+
+
+def test_a_decider_that_exits_by_itself_is_a_doubt(tmp_path: Path) -> None:
+    story = PrimaryStory()
+    story.add("controller", "info", "service-exited", {"service": "d1"}, at=5)
+    story.kill("n1", 10)
+    verdict = story.finish().check(tmp_path)
+    assert verdict.valid == "unknown"
+    assert "service-exited" in [reason.code for reason in verdict.unknown]
+
+
+@pytest.mark.parametrize(("process", "broken"), [("patroni", DUE), ("postgres", NOT_DUE)])
+def test_a_primary_with_a_frozen_agent_must_be_replaced(process: str, broken: list[str], tmp_path: Path) -> None:
+    story = PrimaryStory(agent="patroni", **LOCK)
+    story.fault("f1", "pause", [{"program": ["n1"]}], 10, 40, process=process)
+    assert story.finish().check(tmp_path).broken == broken
+
+
+@pytest.mark.parametrize(("source", "broken"), [("n1", NOT_DUE), ("n3", DUE)])
+def test_a_replica_may_stream_from_another(source: str, broken: list[str], tmp_path: Path) -> None:
+    story = PrimaryStory(3)
+    story.streams("n3", "n2", 5)
+    story.streams("n2", source, 5)
+    assert story.finish().check(tmp_path).broken == broken
+
+
+def converges_at(story: PrimaryStory, since: int) -> int:
+    watch, ops = ConvergenceWatch(detect_s=1), story.ops
+    for second in range(since, 60):
+        watch.feed([op for op in ops if op.time <= second * 10**9])
+        ops = [op for op in ops if op.time > second * 10**9]
+        if outcome := watch.outcome(second * 10**9):
+            assert outcome == CONVERGED
+            return second
+    raise AssertionError("the wait never ended")
+
+
+def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_bound() -> None:
+    assert converges_at(failed_over(), 11) == 16
+    assert converges_at(failed_over(settle_s=3), 11) == 18
+    assert converges_at(failed_over(rewinds=False), 31) == 41
