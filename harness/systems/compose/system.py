@@ -242,12 +242,12 @@ class ComposeSystem(TomlSystem):
             assumptions=list(self._assumptions(profile)),
             services=[services.from_compose(self._project.services[name], directory) for name in others],
             fixed_hosts=len(self._member_names),
-            replication=self._replication(profile.replication),
+            replication=own.replication,
         )
 
-    def _replication(self, own: Replication | None) -> Replication | None:
+    def _replication(self) -> Replication | None:
         """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
-        if own is None and not self._assumed.deciders:
+        if (own := super()._replication()) is None and not self._assumed.deciders:
             return None
         own, hosts = own or Replication(), {one.name: host for host, one in self._members.items()}
         names = own.deciders or self._assumed.deciders
