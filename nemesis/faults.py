@@ -393,8 +393,10 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     if fault.targets and not hosts and (fault.targets not in targets.TARGETS or fault.targets in targets.NO_MEMBERS):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    if fault.shape == "halves" and view.hosts != view.servers:  # of the members; all others are with the larger half
-        links = grudges.links("split", view.hosts, tuple(rng.sample(view.servers, len(view.servers) // 2)), rng)
+    if not (view.deciders or set(hosts).intersection(view.services)):  # services then stay connected to everybody
+        view = msgspec.structs.replace(view, services=())
+    if fault.shape == "halves" and view.hosts != view.servers:
+        links = grudges.links("split", view.hosts, _one_half(view, rng), rng)
     else:
         within = hosts if names_both_ends else _within_shape(fault.shape, view, hosts)
         links = grudges.links(fault.shape, within, hosts, rng)
@@ -417,20 +419,32 @@ def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]
     return targets.pick(target, msgspec.structs.replace(view, broken=frozenset(), protected=frozenset()), rng).hosts
 
 
+def _one_half(view: ClusterView, rng: random.Random) -> tuple[str, ...]:
+    """The smaller half of the members, with either half of the deciders.  All other hosts are with the other half."""
+    half = rng.sample(view.servers, len(view.servers) // 2)
+    if apart := [host for host in view.deciders if host not in view.servers]:
+        half += rng.sample(apart, (len(apart) + rng.randrange(2)) // 2)
+    return tuple(half)
+
+
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
     """The servers whose links a shape may hit.  With a lease, the links that matter are those to the store.
 
     A server that is cut off is cut off from spares and removed servers, too.  Else one that joins would bridge the cut.
+    Where deciders replace a primary, it is cut off from them, and from every other service.
     """
-    stores = tuple(server for server in view.servers if server not in view.candidates)
+    stores = view.deciders or tuple(server for server in view.servers if server not in view.candidates)
+    members = tuple(server for server in view.hosts if server in view.servers or server in chosen)
+    if shape == grudges.FROM_PEERS:
+        return members
     if shape == "majorities-ring" and len(stores) >= 3:
         return stores
     with_stores = tuple(server for server in view.hosts if server in chosen or server in stores)
-    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1
+    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.deciders
     if single_link or shape == grudges.FROM_STORE:
         return with_stores
     cuts_off = shape in grudges.AIMED or shape == "shatter"
-    return tuple(server for server in view.hosts if cuts_off or server in view.servers or server in chosen)
+    return tuple(server for server in view.hosts if cuts_off or server in members or server in view.deciders)
 
 
 _register_all()

@@ -160,14 +160,22 @@ def shatter(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -
 
 
 def from_store(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """The chosen candidates for a lease are cut off from their store, and still reach the other candidates.
+    """The chosen servers are cut off from the store or the Sentinels, and still reach everybody else.
 
-    `servers` are only these candidates and the store: see `nemesis.faults.resolve`.
+    `servers` are only the chosen ones and the store: see `nemesis.faults.resolve`.
     """
     return split(servers, chosen, rng)
 
 
-FROM_STORE = "from-store"
+def from_peers(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
+    """The chosen servers are cut off from the other servers, and still reach all services: only replication stops.
+
+    `servers` are only the chosen ones and the members.
+    """
+    return split(servers, chosen, rng)
+
+
+FROM_STORE, FROM_PEERS = "from-store", "from-peers"
 
 SHAPES: dict[str, Shape] = {
     "halves": halves,
@@ -181,9 +189,10 @@ SHAPES: dict[str, Shape] = {
     "link": link,
     "shatter": shatter,
     FROM_STORE: from_store,
+    FROM_PEERS: from_peers,
 }
 
-AIMED = ("isolate", "split", "deaf", "mute", FROM_STORE)
+AIMED = ("isolate", "split", "deaf", "mute", FROM_STORE, FROM_PEERS)
 """Shapes that mean nothing without targets; the others draw what they need."""
 
 

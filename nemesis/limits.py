@@ -19,7 +19,8 @@ The rules:
 4.  Limits from several sources combine to the stricter of each.
 5.  Where there is a lease, `max_down` holds for its candidates and for the servers of its store separately.  A link
     between the two counts against the candidate, unless fewer servers of the store account for the links.
-6.  Only members count against `max_down`.  One that joins counts until it serves.
+    The same goes for members and the services beside them.
+6.  Spares and removed servers do not count against `max_down`.  A server that joins counts until it serves.
 
 Example: two servers may not be broken at once, and n1 is paused already:
 
@@ -61,7 +62,7 @@ class Limits(msgspec.Struct, frozen=True):
     ) -> str:
         """Why a fault that needs these hosts and has these effects may not begin; empty if it may.
 
-        `down` are the servers that count against `max_down` already.  `candidates` compete for a lease.
+        `down` are the servers that count against `max_down` already.  `candidates` are `ClusterView.dependents`.
         """
         if protected := [host for host in hosts if host in self.never]:
             return f"{join_names(protected)} may never be hit"
@@ -133,10 +134,12 @@ def within(
     servers: Sequence[str],
     candidates: Sequence[str] = (),
     spares: Sequence[str] = (),
+    **beside: tuple[str, ...],
 ) -> tuple[Schedule, dict[str, str]]:
     """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
 
-    Permanent faults get priority: without one, majority recovery shows nothing.
+    Permanent faults get priority: without one, majority recovery shows nothing.  `beside` are the `services` and the
+    `deciders` of a `ClusterView`.
     """
     free = [server for server in servers if server not in limits.never]
     aimed: dict[str, tuple[str, ...]] = {}
@@ -150,6 +153,7 @@ def within(
         aimed=aimed,
         spares=tuple(spares),
     )
+    view = msgspec.structs.replace(view, **beside)
     for fault in schedule.faults:
         is_change = KINDS[fault.kind].changes_members  # a replacement has a second host
         hosts = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
@@ -167,7 +171,9 @@ def within(
     rest = schedule.only(kept)
     if [fault.targets for fault in rest.faults] == [fault.targets for fault in kept]:
         return rest, refused
-    rest, further = within(rest, limits, servers, candidates, spares)  # "all except @f1" may have become "all"
+    rest, further = within(
+        rest, limits, servers, candidates, spares, **beside
+    )  # "all except @f1" may have become "all"
     return rest, refused | further
 
 
@@ -186,14 +192,14 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts and not part.is_about_others:
         return "there is nobody else whom it could hit"
-    if reason := limits.refuse(part.hosts, part.effects, candidates=view.candidates):
+    if reason := limits.refuse(part.hosts, part.effects, candidates=view.dependents):
         return reason
     overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
     hit: dict[str, set[str]] = {}
     for other in overlapping:
-        hit.setdefault(other.origin, set()).update(broken(other.effects, view.candidates))
+        hit.setdefault(other.origin, set()).update(broken(other.effects, view.dependents))
     roles = [
-        role for role in _by_role(set(view.hosts), view.candidates) if role & broken(part.effects, view.candidates)
+        role for role in _by_role(set(view.hosts), view.dependents) if role & broken(part.effects, view.dependents)
     ]
     count = max((min(len(role), sum(len(role & servers) for servers in hit.values())) for role in roles), default=0)
     if limits.max_down is None or count <= limits.max_down:

@@ -155,7 +155,8 @@ def _group(hosts: set[str], view: ClusterView) -> str:
     """The word for exactly these servers; "" if there is none."""
     servers, candidates = set(view.servers), set(view.candidates)
     followers = candidates - {view.holder} if candidates else servers - {view.leader}
-    groups = {"all": servers, "candidates": candidates, STORE: servers - candidates, "followers": followers}
+    stores = set(view.deciders) or servers - candidates
+    groups = {"all": servers, "candidates": candidates, STORE: stores, "followers": followers}
     return next((word for word, members in groups.items() if members == hosts), "")
 
 
@@ -166,7 +167,7 @@ def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: Clust
     elif host in view.observers:
         word, peers = "observer", set(view.observers)
     else:
-        word, peers = "voter" if view.candidates else "follower", set(view.voters)
+        word, peers = "voter" if view.candidates else "follower", set(view.servers if view.deciders else view.voters)
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
     others = held if host in earlier else earlier | held
     excluded += sorted(name for peer, name in others.items() if peer in peers)
@@ -177,7 +178,9 @@ def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tu
     """A shape and its targets that give the fault's links again.  Some shapes draw servers, and may draw the leader."""
     shape, grudge, targets = resolved.fault.shape, resolved.grudge, resolved.targets
     if shape == "bridge" and grudge:
-        return shape, tuple(server for server in view.servers if server not in grudge)
+        return shape, tuple(
+            host for host in dict.fromkeys((*targets, *view.servers, *view.deciders)) if host not in grudge
+        )[:1]
     if shape == "halves" and grudge:
         return "split", tuple(sorted(grudge.values(), key=len)[0])
     if shape in ("link", "one-way") and grudge:

@@ -51,7 +51,7 @@ from onethrone.nemesis.kinds.data import COPY_AT
 from onethrone.nemesis.kinds.interface import ENDLESS_S
 from onethrone.nemesis.kinds.members import ReplaceMember, spares_needed
 from onethrone.nemesis.kinds.new_address import LATE_S
-from onethrone.nemesis.targets import LEASE_TARGETS, STORE, ClusterView, hosts_of, role_of
+from onethrone.nemesis.targets import LEASE_TARGETS, STORE, STORE_LEADER, STORE_TARGETS, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
 FILE_KEYS = {"warm_up_s": "calm_s", "full_recovery_at_s": "everyone_at_s"}
@@ -62,8 +62,8 @@ BYTES_MAX = 16 << 20
 """Maximum size of a file.  A thousand faults take 150 kB."""
 
 SERVERS_MIN, SERVERS_MAX = 3, 99
-CANDIDATES_MIN = 2
-"""Candidates for a lease need no quorum, so two hosts will do."""
+NO_QUORUM_MIN = 2
+"""Candidates for a lease need no quorum, and neither does a primary with its replicas, so two hosts will do."""
 DURATION_MAX_S = ENDLESS_S
 """Maximum of a schedule's `duration_s` and of a plan's `limit_s`."""
 
@@ -249,17 +249,31 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             **{name: round(getattr(self, name) * scale, 9) for name in times},
         )
 
-    def missing_roles(self, stores: int, candidates: int) -> list[Mistake]:
-        """A mistake for each target or shape that needs a store or candidates for a lease, where there are none."""
+    def missing_roles(self, stores: int, candidates: int, deciders: int = 0) -> list[Mistake]:
+        """A mistake for each target or shape that needs a store, candidates or deciders, where there are none."""
         found = []
         for fault in self.faults:
             for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
-                if not candidates and (word == FROM_STORE or word in LEASE_TARGETS):
+                if deciders and word == STORE_LEADER:
+                    message = f"{word} is not known, since the logs of services are not read; use voter, or a name"
+                    found.append(Mistake(fault.id, key, message))
+                elif not candidates and word in LEASE_TARGETS:
                     message = f"{word} needs candidates for a lease, and this system has none"
+                    found.append(Mistake(fault.id, key, message))
+                elif not (candidates or deciders) and (word == FROM_STORE or word in STORE_TARGETS):
+                    message = f"{word} needs a store or Sentinels that decide who leads, and this run has none"
                     found.append(Mistake(fault.id, key, message))
                 elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
                     found.append(Mistake(fault.id, key, f"{word} needs a store, and these candidates have none"))
         return found
+
+    def unwatched(self, view: ClusterView) -> list[Mistake]:
+        """A mistake for each fault that waits for an event of a service."""
+        return [
+            Mistake(fault.id, "when", f"{fault.when.server} may be a service, and only servers report events")
+            for fault in self.faults
+            if fault.when and not set(view.services).isdisjoint(hosts_of(fault.when.server, view))
+        ]
 
     def unknown_hosts(self, hosts: Collection[str]) -> list[Mistake]:
         """A mistake for each name in its targets that is none of these hosts."""
@@ -297,7 +311,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def hosts_exposed(self, kind: str, view: ClusterView) -> set[str]:
         """The hosts that its faults of this kind may hit, whoever leads."""
-        targets = {"" if KINDS[kind].shaped else fault.targets for fault in self.faults if fault.kind == kind}
+        targets = {fault.targets for fault in self.faults if fault.kind == kind}
+        if targets and KINDS[kind].shaped:
+            return set(view.hosts)
         if any("@" in target for target in targets):
             aimed: dict[str, tuple[str, ...]] = {}
             view = msgspec.structs.replace(view, aimed=aimed)
@@ -305,15 +321,15 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                 aimed[fault.id] = tuple(hosts_of(fault.targets, view))
         return {host for target in targets for host in hosts_of(target, view)}
 
-    def refusals(self, capabilities: Mapping[str, Mapping[str, str]], candidates: tuple[str, ...] = ()) -> list[str]:
+    def refusals(self, capabilities: Mapping[str, Mapping[str, str]], view: ClusterView | None = None) -> list[str]:
         """What the hosts cannot do of it, with the reasons; empty is nothing.
 
         `capabilities` are by host and capability what its injector found: "" where it is able, otherwise the reason.
-        `candidates` are the hosts that compete for a lease.
+        `view` has the roles of these hosts; by default all are members.
         """
         refusals = []
         for kind in dict.fromkeys(fault.kind for fault in self.faults):
-            exposed = self.hosts_exposed(kind, ClusterView(tuple(capabilities), candidates=candidates))
+            exposed = self.hosts_exposed(kind, view or ClusterView(tuple(capabilities)))
             hosts: dict[str, list[str]] = {}
             for host, capable in capabilities.items():
                 if (reason := KINDS[kind].why_not(capable)) and host in exposed:
@@ -443,8 +459,7 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
 
 def mistakes(schedule: Schedule) -> Iterator[Mistake]:
     """Everything that breaks the rules of a schedule, given that each fault is valid alone."""
-    servers_min = CANDIDATES_MIN if schedule.lease_time_s else SERVERS_MIN
-    ranges = [("seed", schedule.seed, 0, SEED_MAX), ("servers", schedule.servers, servers_min, SERVERS_MAX)]
+    ranges = [("seed", schedule.seed, 0, SEED_MAX), ("servers", schedule.servers, NO_QUORUM_MIN, SERVERS_MAX)]
     lengths_s = {key: getattr(schedule, key) for key in ("lease_time_s", "duration_s", "limit_s")}
     lengths_s |= {f"waited_s: {name!r}": waited_s for name, waited_s in schedule.waited_s.items()}
     for key, number, least, most in ranges + [(key, s, 0, int(DURATION_MAX_S)) for key, s in lengths_s.items()]:

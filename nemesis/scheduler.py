@@ -389,7 +389,7 @@ class NemesisScheduler:
         return {
             server
             for active in self._active.values()
-            for server in broken(on_members(active.resolved.limited_effects, view), view.candidates)
+            for server in broken(on_members(active.resolved.limited_effects, view), view.dependents)
         }
 
     def _admit(self, resolved: ResolvedFault, view: ClusterView) -> str:
@@ -403,9 +403,9 @@ class NemesisScheduler:
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
         self._down.difference_update(view.removed)
         effects = on_members(resolved.limited_effects, view)
-        refused = self._limits.refuse(resolved.acting, effects, self._down, view.candidates)
+        refused = self._limits.refuse(resolved.acting, effects, self._down, view.dependents)
         if not refused:
-            self._down |= broken(effects, view.candidates)
+            self._down |= broken(effects, view.dependents)
         return refused
 
     # ---- one fault -------------------------------------------------------------------------------------------------

@@ -43,6 +43,7 @@ _ONE_OF = {
     "all": "random",
     "candidates": "waiting",
     "store": "voter",
+    "sentinels": "sentinel",
 }
 """For each word that means several servers, a word for one of them."""
 
@@ -110,7 +111,8 @@ def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> s
 
     def host(name: str) -> str:
         other = name.removeprefix(HOST_PREFIX)
-        return name_of(hosts[other]) if other in hosts and name not in words and other not in hosts.values() else name
+        is_renamed = other in hosts and (hosts[other] == other or other not in hosts.values())
+        return name_of(hosts[other]) if is_renamed and name not in words else name
 
     return join(Term(host(one.name), tuple(map(host, one.excluded)), host(one.preferred)) for one in parse(targets))
 

@@ -17,6 +17,8 @@ The rules:
 6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`).  These two
     never fall back, and rule 3 does not apply to them.
 7.  A role means the members of that instant.  Only `spare`, `removed`, host names and references reach other hosts.
+8.  Where deciders replace a primary, targets about a quorum mean the deciders, as they mean the store of a lease.
+    Any other service is reached only by its name.
 
 Example: n3 leads, and n1 led before it:
 
@@ -53,6 +55,9 @@ class ClusterView(msgspec.Struct, frozen=True):
     Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `acting` are
     the candidates that act now, first the one that began last; `acted` likewise, with those that have stopped.
     `waiting` are the other candidates that run and are not paused, first the one that has waited the longest.
+
+    `services` are the hosts beside the members, less those whose job is done.  `deciders` are those of them, or of the
+    members, that decide the failover of a primary.
     """
 
     servers: tuple[str, ...]
@@ -73,11 +78,18 @@ class ClusterView(msgspec.Struct, frozen=True):
     aimed: Mapping[str, tuple[str, ...]] = {}
     spares: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    deciders: tuple[str, ...] = ()
 
     @property
     def hosts(self) -> tuple[str, ...]:
         """All hosts, members first."""
-        return self.servers + self.removed + self.spares
+        return self.servers + self.removed + self.spares + self.services
+
+    @property
+    def dependents(self) -> tuple[str, ...]:
+        """The hosts that use the others: the candidates for a lease, or else the members beside services."""
+        return self.candidates or (self.servers if self.services else ())
 
     @property
     def holder(self) -> str | None:
@@ -86,7 +98,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
     @property
     def voters(self) -> tuple[str, ...]:
-        return tuple(
+        return self.deciders or tuple(
             server for server in self.servers if server not in self.observers and server not in self.candidates
         )
 
@@ -100,9 +112,14 @@ REPORTER = "reporter"
 NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
 ACTING, WAITING, STORE, STORE_LEADER = "acting", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
-LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE, STORE_LEADER)
+SENTINEL, SENTINELS = "sentinel", "sentinels"
+LEASE_TARGETS = (ACTING, WAITING, "candidates", STORE_LEADER)
 """The targets that mean nothing without a lease."""
-_ANY_ONE = ("follower", WAITING, "voter", "observer", "random")
+STORE_TARGETS = (STORE, SENTINEL, SENTINELS)
+"""The targets that mean nothing without the store of a lease, or deciders."""
+_WITH_MEMBERS = ("majority-with-leader", "majority-without-leader")
+"""The targets that mean deciders, and members as well."""
+_ANY_ONE = ("follower", WAITING, "voter", SENTINEL, "observer", "random")
 """Targets that mean any one server of a role."""
 _VIEW_FIELDS = {
     "leader": "leader",
@@ -209,10 +226,11 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
 
 
 def role_of(target: str) -> str:
-    """Whom a target hits where there is a lease: `CANDIDATE`, `STORE`, or "" for hosts of either role."""
+    """Whom a target hits where there is a lease or deciders: `CANDIDATE`, `STORE`, or "" for any member."""
     if target in (ACTING, WAITING, "candidates") or target in WITH_A_LEASE:
         return CANDIDATE
-    return STORE if target in (STORE, STORE_LEADER, "voter", "minority") or target.startswith("majority") else ""
+    is_store = target in (*STORE_TARGETS, STORE_LEADER, "voter", "minority") or target.startswith("majority")
+    return STORE if is_store else ""
 
 
 def hosts_of(target: str, view: ClusterView) -> list[str]:
@@ -222,6 +240,9 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
         return [server for server in view.hosts if server in hosts]
     if target in NO_MEMBERS:
         return list(view.spares if target == SPARE else view.removed)
+    if view.deciders and role_of(target) == STORE:
+        members = view.servers if target in _WITH_MEMBERS else ()
+        return [host for host in view.hosts if host in members or host in view.deciders]
     role = role_of(target) if view.candidates else ""
     return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
 
@@ -281,16 +302,17 @@ def majority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -
 
 
 def majority_with_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """A smallest majority of the voters, the leader among them."""
-    first = leader(view, candidates, rng)
+    """A smallest majority of the voters, the leader among them.  With deciders, the primary and a majority of them."""
+    first = leader(view, _members(view, candidates), rng)
     return _pick_voters(view, candidates, rng, view.majority, first[0])[0], first[1]
 
 
 def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """A smallest majority of the voters, without the leader."""
-    first = leader(view, candidates, rng)
+    """A smallest majority of the voters, without the leader.  With deciders, the replicas and a majority of them."""
+    first = leader(view, _members(view, candidates), rng)
     others = [server for server in candidates if server not in first[0]]
-    return _pick_voters(view, others, rng, view.majority, ())[0], first[1]
+    replicas = [server for server in others if view.deciders and server not in view.deciders]
+    return _pick_voters(view, others, rng, view.majority, replicas)[0], first[1]
 
 
 def minority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
@@ -367,6 +389,16 @@ def store(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> C
     return list(candidates), ""
 
 
+def sentinel(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """One Sentinel, any: another name for `voter`."""
+    return voter(view, candidates, rng)
+
+
+def sentinels(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Every Sentinel: another name for `store`."""
+    return store(view, candidates, rng)
+
+
 def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The leader of the store, or its only server."""
     return leader(view, candidates, rng)
@@ -418,6 +450,8 @@ TARGETS: dict[str, Chooser] = {
     "candidates": all_candidates,
     STORE: store,
     STORE_LEADER: store_leader,
+    SENTINEL: sentinel,
+    SENTINELS: sentinels,
     SPARE: spare,
     REMOVED: removed,
 }
@@ -425,6 +459,10 @@ TARGETS: dict[str, Chooser] = {
 
 def _first(ranked: Sequence[str], candidates: Sequence[str]) -> list[str]:
     return [host for host in ranked if host in candidates][:1]
+
+
+def _members(view: ClusterView, candidates: Sequence[str]) -> Sequence[str]:
+    return [host for host in candidates if host in view.servers] or candidates
 
 
 def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:
@@ -441,7 +479,9 @@ def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) 
 def _pick_voters(
     view: ClusterView, candidates: Sequence[str], rng: random.Random, count: int, first: Sequence[str]
 ) -> Choice:
-    voters = [server for server in candidates if server not in view.observers and server not in first]
+    """Those that come `first`, and so many voters with them.  A member that is no decider comes on top."""
+    voters = [server for server in candidates if server in view.voters and server not in first]
+    count += sum(host not in view.deciders for host in first) if view.deciders else 0
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]
     return hosts, "" if len(hosts) == count else f"only {len(hosts)} of {count} are left"

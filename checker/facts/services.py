@@ -89,7 +89,7 @@ def describe(end: End | None) -> str:
 
 def _sentences(end: End) -> Iterator[str]:
     if end.services:
-        yield f"Ran as services, with no faults and no promises: {join_with_and(list(end.services))}."
+        yield f"Ran as services, with no promises: {join_with_and(list(end.services))}."
     yield from (f"The service {_describe_exits(name, one)}." for name, one in end.services.items() if one.exits)
     if end.setup_s:
         yield f"Set-up, which is not judged: {format_duration(end.setup_s)}."

@@ -44,6 +44,7 @@ from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.targets import ClusterView
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
 """The least default length of a fast run: in seconds, and in times of failure detection.  Making its lab and judging it
@@ -140,18 +141,34 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
 
 
 def hosts_of_services(plan: Plan) -> dict[str, str]:
-    """The host of each member of a Compose file, by its name and by each alias that means nothing else.
+    """The host of each service, and of each member of a Compose file, by its name.  Raises UsageError.
 
-    Empty for any other system.  Raises UsageError.
+    A member also has each alias that means nothing else.
     """
-    if not registry.is_compose(plan.system):
-        return {}
     system = system_of(plan)
-    members = system.profile().systems
+    members = system.profile().systems if registry.is_compose(plan.system) else {}
     aliases = [(alias, host) for host in members for alias in set(system.server(host).aliases)]
     uses = Counter([*members, *(alias for alias, _ in aliases)])
     hosts = {alias: host for alias, host in aliases if uses[alias] == 1 and alias not in members.values()}
-    return hosts | {name: host for host, name in members.items()}
+    return hosts | {name: host for host, name in members.items()} | service_hosts(plan, system)
+
+
+def service_hosts(plan: Plan, system: System) -> dict[str, str]:
+    """The host of each of the system's services, by its name.  An attached run starts none."""
+    services = () if plan.attach.enabled else system.profile().services
+    return {one.startup.name: f"n{number}" for number, one in enumerate(services, len(all_hosts(plan)) + 1)}
+
+
+def roles_of(plan: Plan, system: System) -> ClusterView:
+    """The hosts of a run with their roles, before anybody leads.  Spares are among its `servers`."""
+    profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
+    names, hosts = profile.replication.deciders if profile.replication else (), {one: one for one in servers} | services
+    return ClusterView(
+        servers,
+        candidates=tuple(profile.candidates),
+        services=tuple(services.values()),
+        deciders=tuple(host for name, host in hosts.items() if name in names),
+    )
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:

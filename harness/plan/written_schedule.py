@@ -60,7 +60,7 @@ _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
 Services = Mapping[str, str]
-"""The host of each member of a Compose file, by its name."""
+"""The host of each service, and of each member of a Compose file, by its name."""
 NO_SERVICES: Services = {}
 _TARGET_KEYS = ("target", "targets", "names", "via")
 
@@ -143,19 +143,20 @@ def _build(
     hints = {key: field.type for key, field in field_of.items() if key not in ("faults", "schema")}
     head = toml.decode_fields(document, hints, reader.problems, "")
     in_order = tuple(sorted(reader.faults, key=lambda fault: fault.at_s))
-    defaults: Document = {"seed": seed, "servers": max(servers or _least_servers(in_order), schedules.SERVERS_MIN)}
+    least = servers or max(_least_servers(in_order), schedules.SERVERS_MIN)
+    defaults: Document = {"seed": seed, "servers": max(least, schedules.NO_QUORUM_MIN)}
     head = defaults | _default_phases(in_order, head) | head
     schedule = Schedule(faults=in_order, **{field_of[key].name: value for key, value in head.items()})
     problems = [*reader.problems, *map(reader.locate, schedules.mistakes(schedule))]
     if problems and hosts:  # without other mistakes, these are reported with a remedy (`run_schedule.check_roles`)
         spares = [f"n{len(hosts) + 1 + index}" for index in range(spares_needed(in_order, len(hosts)))]
-        unknown = schedule.unknown_hosts([*hosts, *spares])
+        unknown = schedule.unknown_hosts([*hosts, *spares, *services.values()])
         problems += [Problem("", "", f"{wrong.fault}: {wrong.message}") for wrong in unknown]
     if len(problems) > PROBLEMS_MAX:
         problems[PROBLEMS_MAX:] = [Problem("", "", f"and {len(problems) - PROBLEMS_MAX} more mistakes")]
     if services and any(problem.key in _TARGET_KEYS for problem in problems):
         members = {host: name for name, host in services.items()}  # its own name comes after its aliases
-        problems.append(Problem("", "", f"a target may also be a member: {', '.join(members.values())}"))
+        problems.append(Problem("", "", f"a target may also be a name: {', '.join(members.values())}"))
     toml.refuse(where, problems)
     return schedule
 

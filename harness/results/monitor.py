@@ -72,6 +72,9 @@ class ClusterMonitor:
         self._lost: set[str] = set()
         self.faults_in_force = False
         """Set by the nemesis."""
+        self.services: tuple[str, ...] = ()
+        self.deciders: tuple[str, ...] = ()
+        """Both as in `ClusterView`."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
@@ -171,6 +174,11 @@ class ClusterMonitor:
         with contextlib.suppress(HarnessError):  # the recorder keeps its failure
             self._recorder.note("controller", "info", f, value)
 
+    def retire_service(self, host: str) -> None:
+        """The service on this host has done its job, or never starts, so no fault hits it."""
+        with self.lock:
+            self.services = tuple(other for other in self.services if other != host or host in self.deciders)
+
     def log(self, message: str) -> None:
         """Show a message to the user."""
         self._progress.log(message)
@@ -228,6 +236,8 @@ class ClusterMonitor:
                 by_age=tuple(self.processes.by_age),
                 spares=self.members.spares,
                 removed=self.members.removed(),
+                services=self.services,
+                deciders=self.deciders,
             )
             return self._with_candidates(view) if self.candidates else view
 

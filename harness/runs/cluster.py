@@ -61,7 +61,7 @@ class Cluster:
     resolves: bool = False
     """Whether every host has a resolver of ours.  `capabilities` may hide that, if no fault of the run needs one."""
     services: tuple[str, ...] = ()
-    """The hosts of `Profile.services`, in its order.  They have no capabilities, so no fault hits them."""
+    """The hosts of `Profile.services`, in its order."""
 
     @property
     def servers(self) -> list[str]:
@@ -132,7 +132,6 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         }
         capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
         resolves = all(of_host.get(RESOLVER.name) == "" for of_host in capabilities.values())
-        capabilities = {host: of_host for host, of_host in capabilities.items() if host not in services}
         yield Cluster(
             remotes,
             reachable.addresses,

@@ -336,7 +336,8 @@ class Deployment:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
             answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
         services = [host for host in self._cluster.services if host not in self.installation.unstarted]
-        answers |= self._injectors.send_all(dict.fromkeys(services, stop), deadline_s)
+        at_once = {**stop, "stop_s": 0}  # nothing that a service saves is needed, and a shell may ignore SIGTERM
+        answers |= self._injectors.send_all(dict.fromkeys(services, at_once), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)

@@ -18,7 +18,7 @@ from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, system_of
+from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
@@ -64,7 +64,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     # What these hosts really have shows only when a run tries.
     asked_for = {backend for kind in kinds for backend in KINDS[kind].backends}
     assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system, plan)
+    capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
@@ -122,7 +122,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
     for service in () if plan.attach.enabled else system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").split()) or _one_line(service.argv)
         what = f"the image {service.container.image}" if service.container else command
-        yield f"One more host runs the service {service.startup.name}, which no fault hits: {what}"
+        yield f"One more host runs the service {service.startup.name}: {what}"
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"

@@ -234,10 +234,13 @@ def _toml_value(value: object) -> str:
 
 
 def _lab_size(options: Options, source: _Source) -> int:
-    if source.schedule is not None:
-        return written_schedule.load(schedule_file(source.schedule)).servers
-    data = options.get("schedule")
-    return written_schedule.complete(data, 0, 0).servers if isinstance(data, Mapping | list | tuple) else LAB_SIZE
+    file, data = source.schedule and schedule_file(source.schedule), options.get("schedule")
+    try:
+        if file:
+            return written_schedule.load(file).servers
+        return written_schedule.complete(data, 0, 0).servers if isinstance(data, Mapping | list | tuple) else LAB_SIZE
+    except UsageError:  # it may name services; real mistakes are reported once the system is known
+        return LAB_SIZE
 
 
 def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack) -> Path | None:

@@ -71,7 +71,7 @@ from onethrone.harness.plan import custom, generator, latency
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
-from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, roles_of, system_of
 from onethrone.harness.report.changes import incident_file
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
@@ -101,7 +101,7 @@ from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog, by_hosts
-from onethrone.harness.systems.services import WithServices, service_entries
+from onethrone.harness.systems.services import WithServices
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.interface import SocketLike
@@ -374,7 +374,7 @@ class _Run:
                 schedule, left_out = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
                 if fixed_schedule is None:
                     self.about_draw = run_schedule.describe_draw(plan, system, ensemble, capabilities)
-                faults, capabilities = schedule, _needed_capabilities(capabilities, plan, schedule)
+                faults, capabilities = schedule, _needed_capabilities(capabilities, plan, system, schedule)
                 if left_out:
                     progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
             schedule.save(folder.schedule)
@@ -409,8 +409,6 @@ class _Run:
         schedule = faults if isinstance(faults, Schedule) else faults.schedule
         upgrades = list(releases.by_version.values())
         value = run_schedule.run_op_value(self.plan, system, ensemble, [release.system for release in upgrades])
-        sids = {host: node.sid for host, node in ensemble.nodes.items()}
-        value["ensemble"] |= service_entries(system, sids, cluster.services)
         value |= self.describe_programs(cluster, upgrades)
         value |= self.about_draw
         if isinstance(faults, Schedule) and not (self.plan.nemesis.schedule or self.plan.nemesis.kinds):
@@ -433,6 +431,7 @@ class _Run:
             run.lease,
             ensemble.spares,
         )
+        monitor.services, monitor.deciders = tuple(run.services), tuple(run.deciders)
         rules = rules_of(system)
         watch = rules.watch(recorder, monitor, first_op) if schedule.conditional or run.fast_bounds else None
         self.progress.start_clock()
@@ -936,13 +935,15 @@ def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
 
 
 def _needed_capabilities(
-    capabilities: run_schedule.Capabilities, plan: Plan, schedule: Schedule
+    capabilities: run_schedule.Capabilities, plan: Plan, system: System, schedule: Schedule
 ) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
     kinds, needed = {KINDS[fault.kind] for fault in schedule.faults}, {}
     kinds |= {KINDS[latency.KIND]} if plan.nemesis.latency_s else set()
+    roles = roles_of(plan, system)
+    spared = {kind: set(roles.services) - schedule.hosts_exposed(kind.name, roles) for kind in kinds}
     for host, of_host in capabilities.items():
-        used = {backend.name for kind in kinds if (backend := kind.backend_on(of_host))}
+        used = {backend.name for kind in kinds if host not in spared[kind] and (backend := kind.backend_on(of_host))}
         unused = {name: reason or "no fault of this run needs it" for name, reason in of_host.items()}
         needed[host] = unused | dict.fromkeys(used, "")
     return needed

@@ -407,7 +407,8 @@ class Profile:
         candidates: By the host of each candidate, the hosts of the store whose addresses it has.
         candidate_traits: What else the harness has to know about them.
         services: What runs beside the servers, such as a proxy or a set-up job (`service`).  Each gets one more host
-            than the plan names.  It is in no `Ensemble`, no promise covers it, and no fault hits it.
+            than the plan names.  It is in no `Ensemble`, and no promise covers it.  A fault hits it by its name,
+            or as one of the deciders.
     """
 
     name: str

@@ -23,8 +23,10 @@ from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.packages.program_cache import Tree
 from onethrone.harness.systems.reports import ServerReport
+from onethrone.nemesis.faults import KINDS
 
 LOG = "service.log"
+ONLY_SERVERS = "it can only hit a server, not a service"
 _NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
 _RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
 
@@ -161,7 +163,11 @@ class WithServices:
 
     def __init__(self, system: System, hosts: Sequence[str]) -> None:
         self._system = system
-        self._services = dict(zip(hosts, system.profile().services, strict=False))
+        only_servers = {name: ONLY_SERVERS for name, kind in KINDS.items() if not kind.hits_services}
+        self._services = {
+            host: replace(spec, unsupported_faults={**spec.unsupported_faults, **only_servers})
+            for host, spec in zip(hosts, system.profile().services, strict=False)
+        }
 
     def profile(self) -> Profile:
         return self._system.profile()

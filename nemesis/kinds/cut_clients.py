@@ -22,6 +22,7 @@ class CutClients(OnServers):
     params = {"port": PORT._replace(doc="the port to cut in place of the system's port for clients")}
     effect = "-"
     hides_server = True
+    hits_services = False
     usual_targets = "leader"
     others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "all", high=0.6))
     request = {"do": "net"}

@@ -39,6 +39,7 @@ class DataFault(OnServers):
         **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data can be changed only on a disk that works"),
     }
     not_attached = "the data of an attached server is never changed"
+    hits_services = False
     stop_verbs = ("is started again on that data", "are started again on that data")
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:

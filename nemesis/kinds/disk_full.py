@@ -23,3 +23,4 @@ class DiskFull(OnServers):
     drawn = Draw.SWARM  # a run on hosts with it keeps all data in memory, not on the disk that users have
     simulation = "FullDisk"
     not_attached = "the server's data is on its host's own disk, which is never filled"
+    hits_services = False

@@ -243,6 +243,8 @@ class Kind:
     """The name of its fault model in the simulator.  Empty if it cannot be simulated."""
     not_attached: ClassVar[str] = ""
     """Why it never hits a server that somebody else runs.  Empty if it may."""
+    hits_services: ClassVar[bool] = True
+    """Whether it can hit a service, of which a run knows no state, clients or releases."""
 
     deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Templates that always depose the leader if they last longer than the ensemble takes to notice."""

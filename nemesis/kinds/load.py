@@ -31,6 +31,7 @@ class Load(OnServers):
     is_load = True
     usual_targets = "leader"
     not_attached = "it would leave thousands of values in a server that somebody else runs"
+    hits_services = False
     request = {"do": "load", "by": WORKLOAD}
     start_verbs = ("gets a burst of writes", "get a burst of writes")
     stop_verbs = ("gets the usual writes again", "get the usual writes again")

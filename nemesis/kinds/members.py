@@ -70,6 +70,7 @@ class MemberKind(Kind):
     effect = "-"
     request = {"do": "reconfigure", "by": PROCEDURE}
     not_attached = "the cluster is somebody else's, so its members are never changed"
+    hits_services = False
 
     def leaving(self, hosts: Sequence[str]) -> str:
         """Which of a resolved fault's hosts leaves; empty if none does."""

@@ -77,6 +77,7 @@ class NewAddress(OnServers):
     moves = True
     simulation = "NewAddress"
     not_attached = "its host is not ours, so it never gets another address"
+    hits_services = False
 
     def works_with(self, capabilities: Collection[str]) -> bool:
         return super().works_with(capabilities) and NFT.name in capabilities

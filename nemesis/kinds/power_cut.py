@@ -27,6 +27,7 @@ class PowerCut(OnServers):
     drawn = Draw.SWARM_DEPOSING | Draw.DURABLE
     simulation = "HostKill"
     not_attached = "nobody knows how its host starts the server when it boots"
+    hits_services = False
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         try:

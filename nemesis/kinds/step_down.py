@@ -12,6 +12,7 @@ class StepDown(OnServers):
     backends = (STEP_DOWN,)
     effect = "-"
     others = (FaultTemplate(name, "leader", low=0.02, high=0.1), FaultTemplate(name, "elected", low=0.02, high=0.1))
+    hits_services = False
     request = {"do": "step-down"}
     start_verbs = ("is asked to step down", "are asked to step down")
     stop_verbs = ("may lead again", "may lead again")

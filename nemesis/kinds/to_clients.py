@@ -30,6 +30,7 @@ from onethrone.nemesis.kinds.interface import (
     log_uniform,
 )
 from onethrone.nemesis.kinds.reorder import Reorder
+from onethrone.nemesis.targets import ClusterView
 
 
 class ToClients(OnServers):
@@ -39,6 +40,7 @@ class ToClients(OnServers):
     backends = (DELAY_LINE,)
     effect = "degraded"
     hides_server = True
+    hits_services = False
     usual_targets = "leader"
     request: ClassVar[Request] = {"do": "net", "backend": DELAY_LINE.name}
 
@@ -133,6 +135,15 @@ class SlowStore(ToClients):
     )
     request = ToClients.request | {"only_data": True}
     drawn = Draw.STORES | Draw.CANDIDATES
+    hits_services = True
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """The clients of deciders on hosts of their own are the members.  Other services have none that we know."""
+        stores = [host for host in view.deciders if host in view.services]
+        hosts = tuple(host for host in hosts if host in stores or host not in view.services)
+        return (hosts, self.grudge(hosts, stores, view.servers)) if stores else super().aim(params, hosts, view, rng)
 
     def check_params(self, fault: Fault) -> None:
         if "jitter_ms" in fault.params and "delay_ms" not in fault.params:

@@ -30,6 +30,7 @@ class Upgrade(OnServers):
     others: ClassVar[tuple[FaultTemplate, ...]] = (FaultTemplate(name, "leader"), FaultTemplate(name, "oldest"))
     request = {"do": "upgrade", "how": "stop"}
     not_attached = "the server is somebody else's, so its release is never changed"
+    hits_services = False
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

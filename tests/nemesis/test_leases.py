@@ -134,7 +134,9 @@ def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
             full_recovery_at_s=7,
             faults=(Fault("f1", "clock", 1, 1, target, params={"change": "freeze"}),),
         )
-        assert bool(schedule.refusals(capabilities, ("c1", "c2"))) == refused
+        assert (
+            bool(schedule.refusals(capabilities, ClusterView(tuple(capabilities), candidates=("c1", "c2")))) == refused
+        )
 
 
 def test_times_in_leases_are_scaled_once() -> None:

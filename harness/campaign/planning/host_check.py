@@ -69,7 +69,7 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
         ports = tuple(system.profile().ports)
         if ports not in seen:
             with open_cluster(runs[0], Progress(quiet=True)) as cluster:
-                seen[ports] = cluster.capabilities
+                seen[ports] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
             kinds = run.nemesis.kinds or usual_kinds(system)
             reasons = dict(_lacking(kinds, seen[ports]))

@@ -33,7 +33,7 @@ from onethrone.harness.experiments.failover.tolerance import SIZED
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.scheduling.run_schedule import over_limits, run_op_value, why_no_change
+from onethrone.harness.runs.scheduling.run_schedule import missing_roles, over_limits, run_op_value, why_no_change
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.kinds.members import SAME, ReplaceMember
@@ -109,9 +109,8 @@ def check_faults(plan: Plan, names: Sequence[str]) -> None:
             plan, system_of(plan), msgspec.structs.replace(faults()[name], params=_replacement_params(plan))
         ):
             raise UsageError(f"{name}: {reason}", where="--faults")
-        servers, candidates = len(host_names(plan)), len(profile.candidates)
-        schedule = _schedule([name], 0, servers, for_s=1.0)
-        for mistake in schedule.missing_roles(servers - candidates, candidates):
+        schedule = _schedule([name], 0, len(host_names(plan)), for_s=1.0)
+        for mistake in missing_roles(plan, system_of(plan), schedule):
             raise UsageError(mistake.message, where="--faults")
         for reason in over_limits(plan, schedule).values():
             remedy = "Leave this fault out, or change the limits (--max-down, --never)."
@@ -166,8 +165,7 @@ def why_no_probes(plan: Plan, name: str) -> str:
     """Why the plan rules out this sized fault, whatever its hosts can do; empty if it does not."""
     profile = system_of(plan).profile()
     _, schedule = probing_run_of(plan, [(name, SIZED[name].scale(profile.timing.detect_s).smallest)], 0, 0.0)
-    candidates = len(profile.candidates)
-    roles = [mistake.message for mistake in schedule.missing_roles(len(host_names(plan)) - candidates, candidates)]
+    roles = [mistake.message for mistake in missing_roles(plan, system_of(plan), schedule)]
     return next(iter(roles or over_limits(plan, schedule).values()), "")
 
 

@@ -21,6 +21,7 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, resolve
+from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import Changes
 from onethrone.nemesis.name_rounds import DNS
@@ -32,7 +33,7 @@ from onethrone.nemesis.targets import ClusterView
 REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
 
-_CLEAN_CUTS = ("isolate", "split", "halves", "shatter")
+_CLEAN_CUTS = ("isolate", "split", "halves", "shatter", FROM_STORE, FROM_PEERS)
 """The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
 
 
@@ -165,9 +166,9 @@ def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
 def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
     """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it.
 
-    Nothing is known beforehand of a majority whose members change.
+    Nothing is known beforehand of a majority whose members change.  A primary needs none.
     """
-    if any(KINDS[fault.kind].changes_members for fault in schedule.faults):
+    if run.replication or any(KINDS[fault.kind].changes_members for fault in schedule.faults):
         return
     members = tuple(host for host, entry in run.ensemble.items() if entry.role != "spare")
     view = ClusterView(members, leader=next(iter(run.voters)))

@@ -14,9 +14,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.schema import Plan, all_hosts, host_names, hosts_of_services
+from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, roles_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis import SEED_MAX, scenarios, storm, target_lists
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, KINDS, Fault, FaultError, check, conflicts, kind_hint
 from onethrone.nemesis.formatting import join_names
@@ -66,12 +67,14 @@ class LiveFaults:
         self._system = system
         self._ensemble = ensemble
         self._hosts = host_names(plan)
+        self._roles = roles_of(plan, system)
+        self._whole = WithServices(system, self._roles.services)
         self.capabilities = {host: _announced(plan.nemesis.kinds, own) for host, own in capabilities.items()}
         if plan.workload.custom_client:
             for own in self.capabilities.values():
                 own[CLIENTS.name] = "a custom workload runs in the test's process, out of the controller's reach"
         lease_s = profile.lease_time_s
-        servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s else SERVERS_MIN)
+        servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s or profile.replication else SERVERS_MIN)
         empty = replace(Schedule.storm_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s)
         self.schedule = Recording(empty).schedule(0.0)
         self.check_kinds(plan.nemesis.kinds)
@@ -103,8 +106,7 @@ class LiveFaults:
             raise UsageError(str(error), where=f"{kind}: {error.field.removeprefix('params.')}") from None
         if why := run_schedule.why_no_change(self.plan, self._system, fault):
             raise UsageError(why, where=kind)
-        stores = len(self._hosts) - len(self.profile.candidates)
-        for mistake in replace(self.schedule, faults=(fault,)).missing_roles(stores, len(self.profile.candidates)):
+        for mistake in run_schedule.missing_roles(self.plan, self._system, replace(self.schedule, faults=(fault,))):
             raise UsageError(mistake.message, where=kind)
         if len(KINDS[kind].parts(fault, self.schedule.servers)) == 1:
             return replace(fault, for_s=for_s)
@@ -182,22 +184,23 @@ class LiveFaults:
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:
-        hosts = all_hosts(self.plan)
-        target = target if target in (*WORDS, *hosts) else hosts_of_services(self.plan).get(target, target)
+        hosts = self._roles.hosts
+        if target in WORDS and target not in self._roles.servers:
+            return target
+        target = target.removeprefix(target_lists.HOST_PREFIX)
+        target = target if target in hosts else hosts_of_services(self.plan).get(target, target)
         if target in self.plan.nemesis.never:
             raise UsageError(f"{target} may never be hit", remedy="Choose another host, or take it out of `never`.")
-        if target in hosts:
-            return target_lists.name_of(target)
-        if target not in WORDS:
+        if target not in hosts:
             raise UsageError(
                 f"there is no host or target {target!r}",
                 remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(WORDS)}.",
             )
-        return target
+        return target_lists.name_of(target)
 
     def _refusal(self, kind: str, host: str) -> str:
         lacking = KINDS[kind].why_not(self.capabilities[host])
-        return self._system.server(host).unsupported_faults.get(kind) or lacking
+        return self._whole.server(host).unsupported_faults.get(kind) or lacking
 
     def check_kinds(self, kinds: Collection[str], earlier_kinds: Collection[str] = ()) -> None:
         """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""

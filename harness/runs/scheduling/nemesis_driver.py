@@ -363,7 +363,8 @@ class NemesisDriver:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
         for op in ops:
             if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
-                released = broken(on_members(op.resolved.effects, self._monitor.view()), self._candidates)
+                view = self._monitor.view()
+                released = broken(on_members(op.resolved.effects, view), view.dependents)
                 self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
         failures = self._scheduler.undo_failures
         (self._disarm.set if failures or self._finished.is_set() else self._disarm.clear)()

@@ -37,6 +37,8 @@ from onethrone.harness.plan.schema import (
     host_names,
     hosts_of_services,
     low_thresholds,
+    roles_of,
+    service_hosts,
     system_of,
 )
 from onethrone.harness.results.run_op import client_promises, run_value
@@ -56,9 +58,9 @@ from onethrone.nemesis.kinds.data import COPIES_MAX, copy_times
 from onethrone.nemesis.kinds.members import SAME, MemberKind
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.scenarios import SCENARIOS
-from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
 from onethrone.nemesis.script import Impossible
-from onethrone.nemesis.targets import REMOVED, ClusterView
+from onethrone.nemesis.targets import REMOVED, TARGETS
 
 OVERHEAD_S = 12.0
 """Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
@@ -183,7 +185,10 @@ def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
 
 
 def _read_schedule(plan: Plan) -> Schedule:
-    return written_schedule.load(Path(plan.nemesis.schedule), _known_hosts(plan), plan.seed, hosts_of_services(plan))
+    hosts = _known_hosts(plan)
+    return written_schedule.load(
+        Path(plan.nemesis.schedule), hosts, plan.seed, hosts_of_services(plan) if hosts else {}
+    )
 
 
 def _known_hosts(plan: Plan) -> tuple[str, ...]:
@@ -204,7 +209,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
     system = system_of(plan)
     if not schedule.faults:
         yield "the schedule has no faults, so the run cannot be valid"
-    elif not schedule.unknown_hosts(all_hosts(plan)):
+    elif not schedule.unknown_hosts(roles_of(plan, system).hosts):
         yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
@@ -212,8 +217,9 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     """The hosts' capabilities, without those that no fault can use on this system.
 
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
-    own.
+    own.  With a `plan`, the hosts of its services may be among them.
     """
+    system = _with_services(plan, system) if plan else system
     system_name, candidates = system.profile().name, system.profile().candidates
     uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
     by_address = f"{system_name} knows its servers by their addresses, not by names"
@@ -240,6 +246,15 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
+
+
+def _with_services(plan: Plan, system: System) -> System:
+    return services.WithServices(system, list(service_hosts(plan, system).values()))
+
+
+def _of_servers(capabilities: Capabilities, ensemble: Ensemble) -> Capabilities:
+    """Without those of services.  A storm gives them only faults that need no more than a server's host can do."""
+    return {host: own for host, own in capabilities.items() if host in ensemble.nodes}
 
 
 def _why_no_clients(system: System, host: str, plan: Plan) -> str:
@@ -292,21 +307,20 @@ def choose(
     """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
     profile = system.profile()
     if fixed_schedule is None:
-        _refuse_impossible_kinds(plan, capabilities, profile.candidates)
-        schedule, left_out = _draw(plan, system, _present(capabilities), ensemble)
+        of_servers = _of_servers(capabilities, ensemble)
+        _refuse_impossible_kinds(plan, of_servers, profile.candidates)
+        schedule, left_out = _draw(plan, system, _present(of_servers), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
-    view = ClusterView(tuple(capabilities), candidates=tuple(profile.candidates))
+    view, whole = roles_of(plan, system), _with_services(plan, system)
     inapplicable = {
         kind: why
         for name in capabilities
-        for kind, why in system.server(name).unsupported_faults.items()
+        for kind, why in whole.server(name).unsupported_faults.items()
         if name in schedule.hosts_exposed(kind, view)
     }
-    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(
-        capabilities, view.candidates
-    )
+    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(capabilities, view)
     if refusals:
         remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
         leave_out = Message("Leave these kinds out: ", Option("kinds", ",".join(remaining)))
@@ -315,7 +329,7 @@ def choose(
         lacking = {
             kind: why
             for kind in _kinds_of(schedule)
-            for host in sorted(schedule.hosts_exposed(kind, view))
+            for host in sorted(schedule.hosts_exposed(kind, view).intersection(capabilities))
             if (why := KINDS[kind].why_not(capabilities[host]))
         }
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
@@ -339,20 +353,32 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
             remedy="Change these faults, or leave them out.",
             reasons={fault.kind: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
         )
-    candidates, names = len(system.profile().candidates), all_hosts(plan)
-    if mistakes := schedule.missing_roles(len(names) - candidates, candidates) + schedule.unknown_hosts(names):
+    roles = roles_of(plan, system)
+    if (
+        mistakes := missing_roles(plan, system, schedule)
+        + schedule.unknown_hosts(roles.hosts)
+        + schedule.unwatched(roles)
+    ):
         others = " or ".join(system.profile().election.usual_targets)
-        spared = ", ".join(service.startup.name for service in system.profile().services)
+        names = [target_lists.HOST_PREFIX * (name in TARGETS) + name for name in service_hosts(plan, system)]
         raise UsageError(
             "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Leave these faults out, or aim them at another target, such as {others}."
-            + (f" No fault can hit a service: {spared}." if spared else ""),
+            + (f" The services are: {', '.join(names)}." if names else ""),
         )
     if reasons := impossible_faults(plan, schedule):
         raise UsageError(
             "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
             remedy="Change the order or the targets of these faults (docs/membership.md).",
         )
+
+
+def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistake]:
+    """A mistake for each target or shape that needs a role which no host of the plan has."""
+    roles = roles_of(plan, system)
+    return schedule.missing_roles(
+        len(roles.servers) - len(roles.candidates), len(roles.candidates), len(roles.deciders)
+    )
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
@@ -438,6 +464,7 @@ def _drawn_from(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, s
 
 def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, str]:
     """By scenario, "" if the plan's storm can draw it, or else what would make it possible.  Raises ScheduleError."""
+    capabilities = _of_servers(capabilities, ensemble)
     present, impossible = _drawn_from(plan, _present(capabilities)), impossible_kinds(system, capabilities)
     lacks = rules_of(system).scenarios(plan, present, run_op_value(plan, system, ensemble))
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
@@ -453,7 +480,7 @@ def describe_draw(plan: Plan, system: System, ensemble: Ensemble, capabilities: 
     """The fields of the op `run` that say what a drawn schedule could have, and what not."""
     lacks = scenarios(plan, system, ensemble, capabilities)
     fields = {
-        "impossible_faults": impossible_usual_kinds(plan, system, capabilities),
+        "impossible_faults": impossible_usual_kinds(plan, system, _of_servers(capabilities, ensemble)),
         "scenarios": {name: [sign.key for sign in SCENARIOS[name].shows] for name, why in lacks.items() if not why},
         "impossible_scenarios": {name: why for name, why in lacks.items() if why},
     }
@@ -516,8 +543,9 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     limits = limits_of(plan)
     if limits == NO_LIMITS:
         return schedule, {}
-    candidates = tuple(system_of(plan).profile().candidates)
-    return within(schedule, limits, host_names(plan), candidates, spares_of(plan.hosts))
+    roles = roles_of(plan, system_of(plan))
+    beside = {"services": roles.services, "deciders": roles.deciders}
+    return within(schedule, limits, host_names(plan), roles.candidates, spares_of(plan.hosts), **beside)
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
@@ -527,6 +555,8 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
     own_bounds = {name: bound_s for name, bound_s in bounds.items() if bound_s}
     value = run_value(plan.name, plan.seed, system, ensemble, own_bounds, profile=profile)
+    sids = {host: node.sid for host, node in ensemble.nodes.items()}
+    value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))

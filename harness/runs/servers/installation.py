@@ -113,8 +113,8 @@ class Installation:
             server["syncs"] = {"wrap_at": len(command.argv) if command.takes_wrappers else 0, "snapshots": snapshots}
         if command.restart_s is not None:
             server["restart_s"] = command.restart_s
-        if host in self._cluster.services:  # nothing that it saves is needed, and a shell as process 1 ignores SIGTERM
-            server |= {"stop_s": 0, "service": True}
+        if host in self._cluster.services:
+            server["service"] = True
         if spec.startup.restart != "no":
             server["restart"] = spec.startup.restart
         if health := self.health(host, release):

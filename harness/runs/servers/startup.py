@@ -19,7 +19,7 @@ The rules:
     The history has no report of that process.  Any other exit of a server is judged as usual.
 4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Each
     such exit is an op, and so is the start after it (`checker.facts.services`).  An exit with 0 is the end of a job,
-    unless a server depends on it or connects to it.
+    unless a server depends on it or connects to it.  What a fault kills has not exited by itself.
 """
 
 from __future__ import annotations
@@ -157,6 +157,7 @@ class StartOrder:
             raise self._error(*self._why_waiting(required, deadline_s))
         for host in in_vain or waiting:
             self._progress[host].why_unstarted = why = self._why_waiting([host], deadline_s)[1]
+            self._monitor.retire_service(host)
             self._monitor.log(f"{why}; no server depends on it, so the run goes on without it")
         return [host for host in waiting if not self._progress[host].why_unstarted]
 
@@ -171,7 +172,7 @@ class StartOrder:
             for host in hosts:
                 self._progress[host].started = True
                 if host in self._services:
-                    self._monitor.log(f"starting the service {self._progress[host].name} on {host}; no fault hits it")
+                    self._monitor.log(f"starting the service {self._progress[host].name} on {host}")
                 else:
                     self._steps_ns = [time.monotonic_ns()]
 
@@ -324,6 +325,8 @@ class StartOrder:
         progress.completed |= succeeded
         if host not in self._services:
             return
+        if succeeded and progress.is_gone:
+            self._monitor.retire_service(host)
         if not self._is_set_up:
             self._steps_ns.append(time.monotonic_ns())
         is_spared = self.has_failed(host) and host not in self._required

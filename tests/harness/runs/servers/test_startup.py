@@ -62,10 +62,10 @@ def test_an_order_that_cannot_be_kept_is_refused(specs: list[ServerSpec], proble
         services.check({"n1": SYSTEM.server("n1")}, specs)
 
 
-def test_a_fault_on_a_service_and_hosts_that_are_no_lab_are_refused(tmp_path: Path) -> None:
+def test_a_role_that_no_service_has_and_hosts_that_are_no_lab_are_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="a host for the service store"):
         api.run(SERVED[-1], hosts="vms:3", results=tmp_path / "results")
-    with pytest.raises(UsageError, match="No fault can hit a service: store"):
+    with pytest.raises(UsageError, match="The services are: host:store, setup"):
         api.run(
             SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path / "results"
         )
