@@ -33,7 +33,9 @@ _CHOSEN = "@"
 """Begins the name of a server that is known only by the fault that chose it."""
 
 
-def impossible(faults: Sequence[Fault], servers: int, hosts: Sequence[str] = (), voters_min: int = 1) -> dict[str, str]:
+def impossible(
+    faults: Sequence[Fault], servers: int, hosts: Sequence[str] = (), voters_min: int = 1, services: Sequence[str] = ()
+) -> dict[str, str]:
     """By id, why a fault is impossible.  Later faults are judged as if it were left out.
 
     Args:
@@ -41,9 +43,10 @@ def impossible(faults: Sequence[Fault], servers: int, hosts: Sequence[str] = (),
         servers: The number of members at the start.
         hosts: All hosts, with the spares last.  By default those of a lab.
         voters_min: The number of members that a removal must leave.
+        services: The hosts of services, which are never members.
     """
     lab = [f"n{number}" for number in range(1, servers + spares_needed(faults, servers) + 1)]
-    roster = _Roster(hosts or lab, servers, voters_min)
+    roster = _Roster(hosts or lab, servers, voters_min, services)
     return {fault.id: why for fault in faults if (why := roster.take(fault))}
 
 
@@ -83,8 +86,9 @@ def _stops_server(fault: Fault) -> bool:
 class _Roster:
     """What is known of each server after the faults so far."""
 
-    def __init__(self, hosts: Sequence[str], servers: int, voters_min: int) -> None:
+    def __init__(self, hosts: Sequence[str], servers: int, voters_min: int, services: Sequence[str]) -> None:
         self._status = {host: _MEMBER if index < servers else SPARE for index, host in enumerate(hosts)}
+        self._status |= dict.fromkeys(services, _UNKNOWN)
         self._aimed: dict[str, list[str]] = {}
         self._held: dict[str, str] = {}
         """By server, the permanent fault that keeps it from running."""

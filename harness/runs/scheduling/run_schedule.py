@@ -32,7 +32,6 @@ from onethrone.harness.plan.checks import (
 from onethrone.harness.plan.hosts import spares_of
 from onethrone.harness.plan.schema import (
     Plan,
-    all_hosts,
     ensemble_of,
     host_names,
     hosts_of_services,
@@ -383,7 +382,8 @@ def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistak
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
     """By id, why a fault is impossible on the plan's hosts because of who is a member by then."""
-    return possible_changes.impossible(schedule.faults, len(host_names(plan)), all_hosts(plan))
+    roles = roles_of(plan, system_of(plan))
+    return possible_changes.impossible(schedule.faults, len(host_names(plan)), roles.servers, services=roles.services)
 
 
 def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
