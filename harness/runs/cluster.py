@@ -21,7 +21,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import clock_permission, privileges, reachability
+from onethrone.harness.hosts import clock_permission, privileges, reachability, static_addresses
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
@@ -35,7 +35,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.systems.services import shared_volumes
+from onethrone.harness.systems.services import addresses_by_host, shared_volumes
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.backends import RESOLVER, Backend
 
@@ -117,6 +117,8 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
+        static = {} if plan.attach.enabled else addresses_by_host(system_of(plan), hosts.names, services)
+        static_addresses.assign(remotes, static)
         power_command = (
             PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
             if plan.hosts.power_command
@@ -134,7 +136,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         resolves = all(of_host.get(RESOLVER.name) == "" for of_host in capabilities.values())
         yield Cluster(
             remotes,
-            reachable.addresses,
+            {host: (*static.get(host, ()), *own) for host, own in reachable.addresses.items()},
             capabilities,
             privilege,
             power_command,
@@ -156,6 +158,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
         return registry.parse(f"{spec.scheme}:{count}") if services else spec
     needs = [f"a host for the service {service.startup.name}" for service in services]
     needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
+    needs += [f"the address {one}" for own in addresses_by_host(system, spec.names).values() for one in own]
     if needs:
         raise UsageError(
             f"only a lab that is made for the run has {join_names(list(dict.fromkeys(needs)))}",

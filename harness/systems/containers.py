@@ -96,6 +96,7 @@ class Container:
         user: A name or a number, perhaps with `:GROUP`.
         working_dir: An absolute path in the container.
         hostname: What `hostname` prints in it.  Default: the name of its host.
+        addresses: Its static IPv4 addresses.  Its host gets them, so they need a lab that is made for the run.
         volumes: What is mounted in it.
         healthcheck: Replaces the image's.
         ulimits: The soft and the hard limit, by a name such as `nofile`.
@@ -111,6 +112,7 @@ class Container:
     user: str = ""
     working_dir: str = ""
     hostname: str = ""
+    addresses: Sequence[str] = ()
     volumes: Sequence[Volume] = ()
     healthcheck: HealthCheck | None = None
     ulimits: Mapping[str, tuple[int, int]] = field(default_factory=dict)

@@ -99,6 +99,12 @@ def shared_volumes(spec: ServerSpec) -> list[Volume]:
     return [volume for volume in (spec.container.volumes if spec.container else ()) if volume.name]
 
 
+def addresses_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Sequence[str]]:
+    """The static addresses that the containers on these hosts need.  `services` are the hosts of its services."""
+    whole = WithServices(system, services)
+    return {host: container.addresses for host in hosts if (container := whole.server(host).container)}
+
+
 def why_no_data_faults(spec: ServerSpec) -> str:
     """Why faults of the disk and of data might miss a server's data; empty if there is no sign of that."""
     written = [one for one in (spec.container.volumes if spec.container else ()) if not (one.read_only or one.tmpfs)]

@@ -232,15 +232,15 @@ def _name_problems(whole: Model) -> Iterator[NotedKey]:
 
 
 def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[NotedKey]:
-    """A static address does no harm as long as nothing uses it."""
+    """A static IPv6 address does no harm as long as nothing uses it."""
     used = [(each.entrypoint, each.command, each.environment, each.healthcheck) for each in whole.services.values()]
     text = b"\n".join(
         [msgspec.json.encode([used, whole.configs]), *(file.content for t in trees.values() for file in t.values())]
     )
     for name, entry in whole.services.items():
         for address in entry.addresses:
-            if re.search(rb"(?<![\d.])%s(?!\d)" % re.escape(address.encode()), text):
-                reason = "a command, a variable or a mounted file relies on it, but the lab chooses all addresses"
+            if ":" in address and re.search(rb"%s(?![\da-f])" % re.escape(address.encode()), text):
+                reason = "a command, a variable or a mounted file relies on it, but the lab has only IPv4"
                 rule = Rule("refused", reason, f"Write the name {name} there, or 0.0.0.0 where a server listens.")
                 yield NotedKey(f"service {name}", f"networks: the static address {address}", rule)
 

@@ -37,7 +37,7 @@ TABLE: tuple[tuple[str, Rule], ...] = (
         "depends_on healthcheck restart deploy.restart_policy.condition scale deploy.replicas ports expose ulimits "
         "stop_signal tmpfs secrets configs profiles extends networks.aliases volumes.source volumes.target "
         "volumes.read_only volumes.type=bind volumes.type=volume volumes.type=tmpfs /name /include /services "
-        "/secrets.file /secrets.environment /configs.file /configs.environment /configs.content",
+        "/secrets.file /secrets.environment /configs.file /configs.environment /configs.content networks.ipv4_address",
         SUPPORTED,
     ),
     (
@@ -75,9 +75,8 @@ TABLE: tuple[tuple[str, Rule], ...] = (
     ("dns dns_opt dns_search", Rule("noted", "containers use the lab's resolver")),
     ("extra_hosts external_links", Rule("noted", "only names that stand for services resolve")),
     (
-        "networks.ipv4_address networks.ipv6_address networks.link_local_ips networks.mac_address mac_address "
-        "networks.interface_name",
-        Rule("noted", "the lab chooses addresses and interfaces"),
+        "networks.ipv6_address networks.link_local_ips networks.mac_address mac_address networks.interface_name",
+        Rule("noted", "each host of the lab has one interface, with IPv4"),
     ),
     ("volumes.volume.nocopy", Rule("noted", "a volume starts with what the image has at its path")),
     (

@@ -215,6 +215,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
         user=entry.user,
         working_dir=entry.working_dir,
         hostname=entry.hostname,
+        addresses=tuple(address for address in entry.addresses if ":" not in address),
         volumes=tuple(volumes),
         healthcheck=_health_check(entry.healthcheck) if entry.healthcheck else None,
         ulimits={

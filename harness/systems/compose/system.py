@@ -19,7 +19,7 @@ The rules:
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -371,6 +371,11 @@ class ComposeSystem(TomlSystem):
             starts_once = not knowledge.of(self._format.name).restarts_itself
             create = partial(MemberLogParser, new_reader, self._assumed.group, starts_once=starts_once)
         return super()._parser(host, create)
+
+    def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
+        is_static = any(one.container.addresses for one in self._project.services.values())
+        static = {"new-address": "the Compose file has static addresses"} if is_static else {}
+        return {**super()._unsupported_faults(has_container), **static}
 
     def _container(self, host: str) -> Container:
         return self._members[host].container

@@ -107,6 +107,7 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         user="5:6",
         working_dir="/srv",
         hostname="pg",
+        addresses=("10.9.0.2",),
         healthcheck=HealthCheck(test=("/bin/sh", "-c", "true"), interval_s=90, timeout_s=0.5),
         ulimits={"nofile": (10, 20), "nproc": (5, 5)},
         stop_signal="SIGINT",
@@ -216,7 +217,7 @@ def test_nothing_remote_is_fetched(tmp_path: Path, text: str) -> None:
 
 
 DEEP = f"x-deep: {'[' * 1100}{']' * 1100}\n"
-STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
+STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
 
 
 @pytest.mark.parametrize(
@@ -231,8 +232,8 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}\n"
         pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "there is no such file"),
         (
-            STATIC + "services: {a: {image: x, command: '-l 10.9.0.2', networks: {default: {ipv4_address: 10.9.0.2}}}}",
-            "static address 10.9.0.2",
+            STATIC + "services: {a: {image: x, command: '-l fd00::2', networks: {default: {ipv6_address: 'fd00::2'}}}}",
+            "static address fd00::2",
         ),
     ],
 )

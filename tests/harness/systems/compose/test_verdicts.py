@@ -130,6 +130,28 @@ def etcd_behind_shells(served: Registry, *scripts: str) -> None:
 
 
 @pytest.mark.compose
+def test_members_get_their_static_addresses_and_faults_reach_those(served: Registry) -> None:
+    addresses = {f"db{n}": f"172.28.{n}.7" for n in (1, 2, 3)}
+    flags = "--initial-cluster " + ",".join(f"{name}=http://{one}:2380" for name, one in addresses.items())
+    services = {
+        name: {
+            "image": served.push(images.etcd(), "team/db4"),
+            "command": f"etcd --name {name} {flags} --advertise-client-urls {clients} --listen-client-urls {clients} "
+            f"--initial-advertise-peer-urls {peers} --listen-peer-urls {peers}",
+            "networks": {"default": {"ipv4_address": address}},
+        }
+        for name, address in addresses.items()
+        for clients, peers in [(f"http://{address}:2379", f"http://{address}:2380")]
+    }
+    networks = {"default": {"ipam": {"config": [{"subnet": "172.28.0.0/16"}]}}}
+    Path("compose.yaml").write_text(json.dumps({"services": services, "networks": networks}))
+    assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
+    assert acknowledged() > 0
+    refused = run('[[fault]]\nkind = "new-address"\ntargets = "leader"\nfor = "1s"\n')
+    assert (refused.returncode, "static addresses" in refused.stderr) == (254, True), refused.stderr
+
+
+@pytest.mark.compose
 def test_a_member_that_is_slow_to_start_is_a_member(served: Registry) -> None:
     etcd_behind_shells(served, *["etcd; exit $$?"] * 4, "test -e /data || sleep 30; exec etcd")
     assert_valid_unless_starved(run(LOSE_LEADERS), RESULTS)
