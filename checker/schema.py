@@ -281,6 +281,8 @@ class RunOp(msgspec.Struct):
     """What the harness assumed about the system, one sentence each; for messages."""
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
+    without_data: list[str] = []
+    """The hosts whose servers vote and serve no clients, such as arbiters.  They need no final read."""
     dirty_reads: bool = False
     """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
     client_timeout_s: Bound | None = None

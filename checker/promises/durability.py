@@ -153,6 +153,7 @@ def _unread(table: Table) -> Iterator[Reason]:
     read = values.read_at_the_end(table)
     answers = {host: reads[-1].answer for host, reads in values.last_reads(table).items()}
     exempt = {*read, *damage.never_rejoined(table.written), *table.hosts("undecided", FOREVER - 1)}
+    exempt.update(table.run.without_data)
     if len(read) == 1 and table.run.leader_reads:
         exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
     unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]

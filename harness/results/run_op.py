@@ -77,6 +77,7 @@ def run_value(
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
+        **({"without_data": list(clients.without)} if clients and clients.without else {}),
         **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
         **({} if profile.features.standing_leader else {"standing_leader": False}),
         **({"must_recover": True} if profile.features.must_recover else {}),

@@ -1,33 +1,36 @@
 """A run on servers that are already running: finds them, follows their logs, and leaves them as they were.
 
-`attach` finds the servers and reads their configuration, and changes nothing.  `AttachedDeployment` then stands in for
+`attach` finds the servers and reads their configuration, and changes none.  `AttachedDeployment` then stands in for
 a `Deployment`.  Beside each server, the injector runs two helpers: one streams its log, and one polls its status.
 """
 
 from __future__ import annotations
 
+import base64
 import ipaddress
 import json
 import shlex
 import time
 from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness import HostError, UnusableHosts, UsageError
+from onethrone.harness import HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs import find_server_on_host
+from onethrone.harness.runs import find_server_on_host, programs, script_on_host
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, SupportsAttach
+from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, Script, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec
 from onethrone.nemesis.formatting import join_names
 
@@ -35,11 +38,14 @@ LOG_STREAMER, POLLER = "log", "asker"
 """The names of the helpers beside a server, as its host's injector knows them."""
 
 
-def attach(plan: Plan, cluster: Cluster, directory: str) -> tuple[AttachedSystem, Ensemble]:
+def attach(plan: Plan, cluster: Cluster, directory: str, *, dry_run: bool) -> tuple[AttachedSystem, Ensemble]:
     """The servers that run on these hosts, and who they are.  Raises UsageError."""
     planned = system_of(plan)
     assert isinstance(planned, SupportsAttach)
     servers = find_servers(cluster.remotes, cluster.privilege, plan.attach)
+    for host, server in () if dry_run else servers.items():
+        env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
+        servers[host] = replace(server, run=partial(run_script, cluster, host, plan.hosts.directory, env))
     config = planned.read_configuration(servers)
     nodes = {
         host: Node(host, config.sids[host], _address(host, config.addresses.get(host, ""), cluster), directory)
@@ -167,6 +173,8 @@ def _helper_definition(name: str, helper: ServerSpec, environment: dict[str, str
 # ---- finding the servers ---------------------------------------------------------------------------------------------
 
 DEADLINE_S = 60.0
+SCRIPT_S = 30.0
+"""Maximum seconds for a `Script`."""
 FILE_MAX, BACKLOG_MAX = 1 << 20, 4 << 20
 """Maximum bytes that are read of a file, and of a log."""
 
@@ -185,6 +193,25 @@ for address in ("127.0.0.1", "::1", *sys.argv[3:]):
     except OSError:
         continue
 """
+
+
+def run_script(cluster: Cluster, host: str, directory: str, env: Mapping[str, str], script: Script) -> str:
+    """Implements `RunningServer.run`.  `directory` holds the programs of runs.  Raises UnavailableProgram, too."""
+    remote, privilege = cluster.remotes[host], cluster.privilege[host]
+    with programs.environment_with(remote, privilege, script.programs, directory) as paths:
+        request = {
+            "command": script.command,
+            "files": {name: base64.b64encode(content).decode() for name, content in script.files.items()},
+            "env": {**paths, **env, **script.env},
+            "within_s": SCRIPT_S,
+        }
+        command = remote.limited(DEADLINE_S, "python3", "-c", Path(script_on_host.__file__).read_text())
+        stdin = json.dumps(request).encode()
+        result = remote.run(privilege + command, input=stdin, deadline_s=DEADLINE_S + 3, check=False, idempotent=True)
+    if result.status:
+        lines = masking.masked(result.stderr.decode(errors="replace")).strip().splitlines()
+        raise HostError(host, lines[-1][:200] if lines else "the command failed, and printed no reason")
+    return masking.masked(result.text)
 
 
 def find_servers(

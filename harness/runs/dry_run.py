@@ -111,7 +111,7 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
         addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
-        return attach(plan, Cluster(remotes, addresses, {}, privilege), directory)
+        return attach(plan, Cluster(remotes, addresses, {}, privilege), directory, dry_run=True)
 
 
 def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:

@@ -11,6 +11,8 @@ The rules:
 1.  The result is remembered in the user's cache, by the services' configuration and the digests of their images.
 2.  It is not remembered if the cluster elected nobody, or did not show all that its system can.  It may have been slow.
 3.  A dry run boots and fetches nothing.  It takes what was last remembered, or else a guess.
+4.  Servers may answer that they wait to be made a cluster.  If nothing in the file does that, each run does,
+    with the `init` of their system.  While another service might still do it, we wait.
 """
 
 from __future__ import annotations
@@ -24,12 +26,13 @@ import shlex
 import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness import masking
+from onethrone.harness import UsageError, masking
 from onethrone.harness.common import files, signals, user_dirs
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.plan import originals
@@ -46,17 +49,18 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers.names import nodes_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.attached import RunningServer
-from onethrone.harness.systems.compose import document, guess
+from onethrone.harness.systems.compose import document, guess, recognition
 from onethrone.harness.systems.compose import system as compose
 from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.file import Project
-from onethrone.harness.systems.compose.recognition import ServiceLog, decides
+from onethrone.harness.systems.compose.recognition import ServiceLog, Tier, decides
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from onethrone.harness.systems.services import WithServices
-from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system import in_force, schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.harness.systems.toml_system.in_force import Answer
+from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from onethrone.nemesis.formatting import join_names
 
 ELECTION_S = 75.0
@@ -65,6 +69,10 @@ QUIET_S = 30.0
 """Seconds without a new line of any service after which we stop waiting."""
 LATE_S = 20.0
 """Maximum seconds to wait for the services that have shown no role and look like no member, once there is a leader."""
+FORMS_ITSELF_S = 30.0
+"""Seconds to wait for servers that are no cluster yet, if their own scripts or health checks may make one."""
+ASK_PERIOD_S = 4.0
+"""Seconds between two questions to servers that have elected nobody."""
 AGAIN_S = 2.0
 """Seconds before the servers are inspected once more."""
 PERIOD_S = 0.5
@@ -122,7 +130,7 @@ def _fingerprint(file: SystemFile, project: Project) -> str:
         for top in mounted:
             paths = [top, *sorted(files.walk(top))] if top.is_dir() else ([top] if top.exists() else [])
             stats += [(path, (status := os.lstat(path)).st_size, status.st_mtime_ns) for path in paths]
-    what = [version.full(), file.members, file.system, file.init, file.join, project.services, stats]
+    what = [version.full(), file.members, file.system, file.init, file.join, file.in_force, project.services, stats]
     return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
 
 
@@ -162,20 +170,87 @@ def _boot(plan: Plan, file: SystemFile, project: Project, path: Path, progress: 
         _deployed(plan, Progress(quiet=True)) as lab,
     ):
         logs = {name: ServiceLog(name, formats) for name in guess.in_order(lab.hosts)}
-        _watch(lab, logs, file, project)
+        if file.in_force.command and file.sources("leads"):
+            return Recognized(list(file.members), file.system, _own_settings(lab, file, project, path)), True
+        if waiting := _watch(lab, logs, file, project):
+            return _to_form(lab, waiting, logs, file, project, path), True
         failed = [name for name in logs if lab.has_failed(name)]
         completed = [name for name in logs if lab.is_gone(name) and name not in failed]
         tier = document.checked_tier(file, path, logs, failed, project.services.values(), completed)
         names = [log.name for log in (*tier.voters, *tier.observers)]
-        servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
-        keys = document.recognized(tier, logs, servers)
+        keys = _recognized(lab, tier, logs, file, project)
         if keys.lacks_something:  # a server that has just joined may not have answered yet
             time.sleep(AGAIN_S)
-            keys = document.recognized(tier, logs, servers)
+            keys = _recognized(lab, tier, logs, file, project)
         # A service that has failed may have been one more member.  With another image it is none, like a dashboard.
         image = {name: one.container.image for name, one in project.services.items()}
         lacks_member = not {image[name] for name in failed}.isdisjoint(image[name] for name in names)
         return keys, tier.is_settled and not (lacks_member or keys.lacks_something)
+
+
+def _recognized(
+    lab: _Lab, tier: Tier, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project
+) -> Recognized:
+    """Ask the tier's servers for their settings.  One that turns out to have no vote only observes."""
+    described = compose.described_by(file, tier.format.name)
+    if described is None:
+        names = [log.name for log in (*tier.voters, *tier.observers)]
+        servers = dict(zip(names, signals.thread_map(lab.server, names), strict=True))
+        return document.recognized(tier, logs, document.inspected(tier, servers))
+    answers = lab.ask(described, tier.members)
+    observers = [log for log in tier.voters if not answers[log.name].votes]
+    voters = [log for log in tier.voters if log not in observers]
+    if len(voters) >= tier.members_min and not file.members:
+        tier = dataclasses.replace(tier, voters=voters, observers=[*tier.observers, *observers])
+    elif observers:
+        answers[observers[0].name] = Answer(no_bounds=f"{observers[0].name} has no vote, so it cannot be a member")
+    return document.recognized(tier, logs, in_force.combined(described, answers, lab.aliases(project)))
+
+
+def _own_settings(lab: _Lab, file: SystemFile, project: Project, path: Path) -> AssumedTable:
+    """Run the file's own `[in_force]` until it works: no log shows when its servers are up.  Raises UsageError."""
+    deadline = time.monotonic() + ELECTION_S
+    while (assumed := in_force.combined(file, lab.ask(file, file.members), lab.aliases(project))).no_bounds:
+        if time.monotonic() > deadline or any(map(lab.is_gone, file.members)):
+            raise UsageError(assumed.no_bounds, where=str(path), remedy="Correct the command under [in_force].")
+        time.sleep(AGAIN_S)
+    return msgspec.structs.replace(assumed, unformed=False)
+
+
+def _unformed(
+    lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project, at_s: float
+) -> Tier | None:
+    """Rule 4: the servers that wait to be made a cluster, if nothing in the file can be expected to do that."""
+    running = [logs[name] for name in file.members or logs if not lab.is_gone(name)]
+    for tier in [] if file.init else recognition.by_format(running):
+        members = [project.services[name] for name in tier.members]
+        others = [one for one in project.services.values() if one not in members and not lab.is_gone(one.name)]
+        patience_s = FORMS_ITSELF_S if any(guess.may_form(one, members) for one in members) else 0.0
+        patience_s = ELECTION_S if any(guess.may_form(one, members) for one in others) else patience_s
+        described = compose.described_by(file, tier.format.name)
+        if described is None or at_s < patience_s or not _all_have_logged(tier, logs, project):
+            continue
+        answers = lab.ask(described, tier.members)
+        waiting = [log for log in tier.voters if answers[log.name].unformed]
+        if len(waiting) == sum(answers[name].votes for name in tier.members) >= tier.members_min:
+            return Tier(tier.format, waiting)
+    return None
+
+
+def _all_have_logged(tier: Tier, logs: Mapping[str, ServiceLog], project: Project) -> bool:
+    """A service with a member's image that has logged nothing may be one more member, which starts late."""
+    image = {name: one.container.image for name, one in project.services.items()}
+    return all(log.lines for name, log in logs.items() if image[name] in map(image.get, tier.members))
+
+
+def _to_form(
+    lab: _Lab, tier: Tier, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project, path: Path
+) -> Recognized:
+    """The keys for servers that each run has to make a cluster of.  Raises UsageError if it could not."""
+    keys, described = _recognized(lab, tier, logs, file, project), compose.described_by(file, tier.format.name)
+    if keys.assumed.no_bounds or not (described and described.init):
+        raise document.unformed_error(tier, path, keys.assumed.no_bounds)
+    return keys
 
 
 @dataclasses.dataclass
@@ -204,6 +279,23 @@ class _Lab:
     def has_failed(self, name: str) -> bool:
         host = self.hosts[name]
         return self.deployment.order.has_failed(host) or (host in self.cluster.servers and self.is_gone(name))
+
+    def ask(self, described: SystemFile, members: Collection[str]) -> dict[str, Answer]:
+        """Run a file's `[in_force]` on the hosts of these members, and of the other services if it wants that."""
+        others = [name for name in self.hosts if described.in_force.services and not self.is_gone(name)]
+        run = self.deployment.installation.directory
+        hosts = {
+            name: partial(
+                attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), {"ONETHRONE_RUN": run}
+            )
+            for name in (*members, *others)
+        }
+        return in_force.ask(described, hosts)
+
+    def aliases(self, project: Project) -> dict[str, list[str]]:
+        """The further names and the addresses of each service."""
+        addresses = self.cluster.addresses
+        return {name: [*project.services[name].aliases, *addresses[host]] for name, host in self.hosts.items()}
 
     def server(self, name: str) -> RunningServer | str:
         """The process that serves in a service's container, or why there is none."""
@@ -241,9 +333,12 @@ def _deployed(plan: Plan, progress: Progress) -> Iterator[_Lab]:
         yield _Lab(cluster, deployment, hosts, {name: specs[host].command.output for name, host in hosts.items()})
 
 
-def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project) -> None:
-    """Read the logs until a cluster has elected and the other services have had their time, or until it is hopeless."""
-    began = last_line = time.monotonic()
+def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project: Project) -> Tier | None:
+    """Read the logs until a cluster has elected and the other services have had their time, or until it is hopeless.
+
+    Returns the servers that wait to be made a cluster, if that is why none has elected.
+    """
+    began = last_line = asked = time.monotonic()
     settled: float | None = None
     while True:
         running = [log for log in logs.values() if not lab.is_gone(log.name)]
@@ -254,10 +349,15 @@ def _watch(lab: _Lab, logs: Mapping[str, ServiceLog], file: SystemFile, project:
         now, tier = time.monotonic(), document.chosen_tier(file, logs, project.services.values())
         missing = document.awaited(file, tier, logs, project.services.values()) if tier else []
         is_awaited = any(log.name in missing for log in running)
-        if not running or now - began > ELECTION_S or (now - last_line > QUIET_S and not is_awaited):
-            return
+        is_over = not running or now - began > ELECTION_S or (now - last_line > QUIET_S and not is_awaited)
+        if (is_over or now - asked > ASK_PERIOD_S) and not (tier and tier.is_settled):
+            if waiting := _unformed(lab, logs, file, project, ELECTION_S if is_over else now - began):
+                return waiting
+            asked = time.monotonic()
+        if is_over:
+            return None
         if tier and tier.is_settled and not is_awaited:
             settled = settled or now
             if now - settled > LATE_S or all(log.role for log in running):
-                return
+                return None
         time.sleep(PERIOD_S)

@@ -151,6 +151,20 @@ def installed(
         yield hosts
 
 
+@contextlib.contextmanager
+def environment_with(
+    remote: Remote, privilege: str, programs: Sequence[Program], directory: str
+) -> Iterator[dict[str, str]]:
+    """Like `installed`, for a few programs on one host.  Yields the variables that lead to them."""
+    hosts = {remote.name: HostPrograms(ProgramStore(remote, privilege, directory), programs)}
+    with contextlib.ExitStack() as stack:
+        if any(program.is_fetched for program in programs):
+            _fetch(list(hosts.values()), (), stack)
+            _upload(hosts, Progress(quiet=True))
+        _check(hosts)
+        yield hosts[remote.name].environment
+
+
 def _needed(server: ServerSpec) -> Sequence[Program]:
     return [*server.needed_programs, *([tools.for_hosts("crun")] if server.container else [])]
 

@@ -487,7 +487,7 @@ class _Run:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.enabled:
             self.progress.log("looking for the servers that run there")
-            return attach(self.plan, cluster, directory)
+            return attach(self.plan, cluster, directory, dry_run=False)
         ensemble = dataclasses.replace(
             ensemble_of(self.plan, nodes_of(cluster, directory)),
             owners=cluster.book.owners,
@@ -841,7 +841,7 @@ class Phases:
         )
         record, appends = self.recorder.append_client, "linearizable" in self.run_op.claimed
         return RegisterWorkload(
-            self.names,
+            [host for host in self.names if host not in clients.without],
             clients.sessions,
             connect,
             record,

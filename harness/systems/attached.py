@@ -18,7 +18,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
@@ -28,6 +28,7 @@ from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
     Profile,
+    Program,
     PromiseClaim,
     ServerPort,
     ServerSpec,
@@ -51,6 +52,15 @@ PORTS_MAX = 16
 Response = TypeVar("Response")
 
 
+class Script(NamedTuple):
+    """A shell command, with the files of its working directory, the programs that it needs, and further variables."""
+
+    command: str
+    files: Mapping[str, bytes]
+    programs: Sequence[Program]
+    env: Mapping[str, str]
+
+
 @dataclass(frozen=True)
 class RunningServer:
     """A server process that was found on a host.
@@ -69,6 +79,7 @@ class RunningServer:
         attach: How the host's injector finds and restarts it.
         irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
         getenv: Returns the value of a variable in its environment, or "".
+        run: Runs a script on its host as root, and returns its output.  Raises `HostError`.  None in a dry run.
     """
 
     host: str
@@ -83,6 +94,7 @@ class RunningServer:
     attach: Mapping[str, Any]
     irreversible: Mapping[str, str] = field(default_factory=dict)
     getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
+    run: Callable[[Script], str] | None = None
 
     @property
     def description(self) -> str:

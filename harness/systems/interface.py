@@ -349,6 +349,7 @@ class ClientSpec:
         lightweight: Whether an operation costs the machine little, as one request on an open connection does.  By
             default such clients write 20 times a second, and read 15 times on each server.  Others do 10 operations.
         application: One more client, which finds the primary as an application would.
+        without: The hosts whose servers hold no data, such as arbiters.  They get no clients.
     """
 
     sessions: Clients
@@ -358,6 +359,7 @@ class ClientSpec:
     committed_reads: bool = False
     lightweight: bool = False
     application: Application | None = None
+    without: Collection[str] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,8 +6,8 @@ FOLDER = Path(__file__).parent
 
 
 def systems() -> dict[str, Path]:
-    """The system file of each system that runs by name."""
-    return {path.parent.name: path for path in sorted(FOLDER.glob("*/system.toml"))}
+    """Those of `descriptions` that run by name.  The others say how to judge a system, and not how to start it."""
+    return {name: path for name, path in descriptions().items() if b"\nstart = " in path.read_bytes()}
 
 
 def log_formats() -> dict[str, Path]:
@@ -16,8 +16,8 @@ def log_formats() -> dict[str, Path]:
 
 
 def descriptions() -> dict[str, Path]:
-    """By name, the file that says most about a system: its system file, or else its log format."""
-    return log_formats() | systems()
+    """The system file of each system, by name."""
+    return {path.parent.name: path for path in sorted(FOLDER.glob("*/system.toml"))}
 
 
 def name_of(path: Path) -> str:

@@ -40,7 +40,8 @@ class Recognized(msgspec.Struct, frozen=True):
     @property
     def lacks_something(self) -> bool:
         """Whether other servers of this system could have had bounds or clients that these have not."""
-        return bool(knowledge.of(self.system).inspect and (self.assumed.no_bounds or self.assumed.no_clients))
+        can_have = knowledge.of(self.system).inspect or knowledge.description(self.system)
+        return bool(can_have and (self.assumed.no_bounds or self.assumed.no_clients))
 
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Collection[Service] = ()) -> Tier | None:
@@ -157,14 +158,20 @@ def _describe_choice(description: str, members: list[str]) -> str:
     return f"{description}: members = {json.dumps(members)}"
 
 
-def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str, RunningServer | str]) -> Recognized:
-    """What to add to the file.  `servers` has the process of each of the tier's services, or why there is none."""
+def inspected(tier: Tier, servers: Mapping[str, RunningServer | str]) -> AssumedTable:
+    """What the servers of a system without `[in_force]` show.  `servers` has each one's process, or why it has none."""
     name, running = tier.format.name, {key: one for key, one in servers.items() if isinstance(one, RunningServer)}
     lost = [f"{service} could not be inspected ({why})" for service, why in servers.items() if isinstance(why, str)]
     assumed = knowledge.unknown(lost[0]) if lost else knowledge.inspect(name, running)
     if not assumed.ports:
         assumed = msgspec.structs.replace(assumed, ports=knowledge.common_ports(running))
-    notes = [f"{log.name} only observes, so no fault hits it" for log in tier.observers]
+    return assumed
+
+
+def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable) -> Recognized:
+    """What to add to the file, given what the tier's servers have shown."""
+    notes = [*assumed.notes]
+    notes += [f"{log.name} only observes, so no fault hits it" for log in tier.observers]
     notes += [
         f"the file also has {other}; to test that, give a system file with members = {json.dumps(other.members)}"
         for other in recognition.tiers(logs)
@@ -172,7 +179,18 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], servers: Mapping[str,
     ]
     group = next(filter(None, (log.group for log in tier.voters)), "")
     assumed = msgspec.structs.replace(assumed, group=group, events=_events(tier), notes=tuple(notes))
-    return Recognized(tier.members, name, msgspec.structs.replace(assumed, deciders=tuple(tier.deciders)))
+    deciders = tuple(guess.in_order({*tier.deciders, *assumed.deciders}))
+    return Recognized(tier.members, tier.format.name, msgspec.structs.replace(assumed, deciders=deciders))
+
+
+def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
+    """The error for servers that wait to be made a cluster, if we cannot do that."""
+    return UsageError(
+        f"{tier} waits to be made a cluster, and nothing in the file does that; {why or 'there is no standard way'}",
+        where=_shown(path),
+        remedy="Add a service that forms it. Or write a system file (`onethrone system init --from COMPOSE_FILE`), "
+        "list the `members` in it, and give `init` the command that you run by hand.",
+    )
 
 
 def _events(tier: Tier) -> tuple[str, ...]:

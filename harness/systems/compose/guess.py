@@ -74,6 +74,17 @@ def named_by(some: Iterable[Service], services: Collection[Service]) -> set[str]
     return {name for one in some for name in _named_by(one, services)}
 
 
+def may_form(one: Service, members: Collection[Service]) -> bool:
+    """Whether a service may run a command that makes a cluster of these members.  It may be one of them."""
+    container = one.container
+    has_script = bool(container.entrypoint or container.build)
+    if one in members:
+        check = " ".join(container.healthcheck.test) if container.healthcheck else ""
+        is_in_check = any(other.name in check for other in members if other is not one)
+        return has_script or is_in_check or bool(_named_by(one, members))
+    return has_script or bool(container.command) or _repository(one) in map(_repository, members)
+
+
 def jobs(services: Iterable[Service]) -> set[str]:
     """The services for whose end another one waits."""
     conditions = (condition for one in services for condition in one.depends_on.items())

@@ -2,7 +2,7 @@
 
 The model.  An image may turn any variable into any flag or file, so the Compose file does not say what a timeout is.
 The running server does, in its log, its configuration or its status.  The result is the table `[assumed]`.
-A built-in system has its `KNOWLEDGE` in `compose.py` of its folder, and one of the catalog in `catalog/compose/`.
+A built-in system has its `KNOWLEDGE` in `compose.py` of its folder, and one of the catalog has `[in_force]`.
 
 The rules:
 
@@ -21,9 +21,11 @@ from pathlib import Path
 from typing import Any, NamedTuple, cast
 
 from onethrone.harness import HostError, UsageError
+from onethrone.harness.systems import catalog
 from onethrone.harness.systems.attached import PORTS_MAX, RunningServer
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.toml_system.tables import AssumedTable
+from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.systems.toml_system.tables import AssumedTable, ImportsTable, SystemFile
 from onethrone.harness.workloads.interface import Connect
 
 Servers = Mapping[str, RunningServer]
@@ -54,10 +56,21 @@ def of(system: str) -> Knowledge:
     """What we know of the system or log format with this name."""
     folder = Path(__file__).parents[1]
     modules = {file.parent.name: f"{file.parent.name}.compose" for file in folder.glob("*/compose.py")}
-    modules |= {file.stem: f"catalog.compose.{file.stem}" for file in folder.glob("catalog/compose/[a-z]*.py")}
     if system not in modules:
-        return Knowledge()
+        path = catalog.log_formats().get(system)
+        imports = schema.read_for_import(path).imports if path else ImportsTable()
+        return Knowledge(voter_line=imports.voter, restarts_itself=imports.restarts_itself)
     return cast(Knowledge, importlib.import_module(f"onethrone.harness.systems.{modules[system]}").KNOWLEDGE)
+
+
+@cache
+def description(system: str) -> SystemFile | None:
+    """The system's file in the catalog, if that can read the settings of servers which it did not start."""
+    if (path := catalog.descriptions().get(system)) is None:
+        return None
+    document = schema.read_document(path)
+    file = schema.parse(document if "start" in document else document | {"compose": "compose.yaml"}, path)
+    return file if file.in_force.command else None
 
 
 def inspect(system: str, servers: Servers) -> AssumedTable:

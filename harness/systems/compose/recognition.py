@@ -163,12 +163,21 @@ class Tier:
 
 def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
     """The tiers in these logs, the largest first."""
-    by_format: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
+    with_role: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
     for log in (logs[name] for name in guess.in_order(logs)):
         if log.format and log.role:
-            by_format[log.format].append(log)
-    tiers = [_tier(cluster) for of_format in by_format.values() for cluster in _clusters(of_format)]
+            with_role[log.format].append(log)
+    tiers = [_tier(cluster) for of_format in with_role.values() for cluster in _clusters(of_format)]
     return sorted((tier for tier in tiers if tier.voters), key=lambda tier: len(tier.voters), reverse=True)
+
+
+def by_format(logs: Iterable[ServiceLog]) -> list[Tier]:
+    """For each format, all of these services that log in it, with a role or without."""
+    groups: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
+    for log in logs:
+        if log.format:
+            groups[log.format].append(log)
+    return [tier for tier in map(Tier, groups, groups.values()) if len(tier.voters) >= tier.members_min]
 
 
 def with_deciders(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:

@@ -14,6 +14,7 @@ The rules:
     A cluster that ends without a leader is still not valid (`Features.must_recover`).
 3.  A system of the catalog brings its poll and its clients.  They run on the host, since an image may lack their tools.
     So their scripts lie outside the working directory, to which a container may write.
+    If nothing in the Compose file forms the cluster, it also brings the commands that do.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Document, Problem
 from onethrone.harness.systems import attached, notation, registry, services
+from onethrone.harness.systems.catalog import descriptions
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.compose import guess, knowledge
 from onethrone.harness.systems.compose.file import Project
@@ -53,10 +55,10 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.toml_system import claims, placeholders, programs, schema
+from onethrone.harness.systems.toml_system import claims, in_force, placeholders, programs, schema
 from onethrone.harness.systems.toml_system.log import PatternLogParser
 from onethrone.harness.systems.toml_system.system import TomlSystem, first_comment, settings_class, with_settings
-from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
+from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, SystemFile
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 
@@ -66,9 +68,11 @@ BOOT_BOUND_S = 120.0
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
     *("name", "boot_s", "settings", "shortest_timeouts", "files", "membership"),
-    *("lowest_thresholds", "thresholds_since", "snapshot_writes"),
+    *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services"),
 )
 """The keys of a system of the catalog that are about servers which it starts itself."""
+_FORMING = ("ready", "init", "join", "after_start", "peers")
+"""Those of them that make a cluster of servers which wait for that."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
 """No image has this path, so the command stays on the host."""
 
@@ -78,7 +82,8 @@ def load_class(path: Path) -> type[System]:
     written = schema.read_document(path)
     own = schema.parse(written, path)
     project = project_of(own, path)
-    document = _with_catalog(written, own)
+    is_own = bool(own.in_force.command)
+    document = in_force.applied(written, own.assumed) if own.assumed and is_own else _with_catalog(written, own)
     file = schema.parse(document, path)
 
     class FromFile(ComposeSystem):
@@ -106,9 +111,12 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             yield Problem("", "members", f"there is no service {name!r} (there are: {', '.join(project.services)})")
     if 0 < len(file.members) < _members_min(file):
         yield Problem("", "members", f"needs at least {_members_min(file)} services, or no failure can be tolerated")
+    described = file.assumed and described_by(file, file.system)
     for key, value in file.assumed.settings.items() if file.assumed else ():
-        if type(value) not in (int, float) and key not in ("flags", "config"):  # others may name programs to fetch
-            yield Problem("assumed.settings", key, "needs a number")
+        if described and not in_force.fits(type(described.settings.get(key)), value):
+            yield Problem("assumed.settings", key, "needs a number, a flag or a word, like that setting's default")
+        elif not described and type(value) not in (int, float) and key not in ("flags", "config"):
+            yield Problem("assumed.settings", key, "needs a number")  # a text may name a program to fetch
     names = [each.name for each in formats()] if file.system else []
     if file.system and file.system not in names:
         yield Problem("", "system", f"needs one of {', '.join(names)}, not {file.system!r}")
@@ -138,7 +146,7 @@ def members_of(file: SystemFile, project: Project) -> list[str]:
 
 def needs_first_boot(file: SystemFile) -> bool:
     """Whether the file leaves something to be found out from running members."""
-    return file.assumed is None and bool(file.system or not file.sources("leads"))
+    return file.assumed is None and bool(file.system or file.in_force.command or not file.sources("leads"))
 
 
 @cache
@@ -149,17 +157,22 @@ def formats() -> list[LogFormat]:
     return [*by_name.values(), *map(registry.log_format, others)]
 
 
+def described_by(file: SystemFile, system: str) -> SystemFile | None:
+    """The file whose `[in_force]` reads the settings of members that are this system, if there is one."""
+    return file if file.in_force.command else knowledge.description(system)
+
+
 def _catalog_file(file: SystemFile) -> Path | None:
     """Its system's file in the catalog, if the members answer that file's poll."""
-    answers = knowledge.of(file.system).inspect and file.assumed is not None and not file.assumed.no_bounds
-    return registry.file_of(file.system) if answers else None
+    answers = knowledge.description(file.system) and file.assumed is not None and not file.assumed.no_bounds
+    return descriptions()[file.system] if answers and not file.in_force.command else None
 
 
 def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
     """The scripts of its system in the catalog, as further `ServerSpec.files` (rule 3)."""
     if (path := _catalog_file(file)) is None:
         return {}
-    entries = schema.read_document(path)["files"].items()
+    entries = schema.read_document(path).get("files", {}).items()
     return {name: (path.parent / entry["from"]).read_bytes for name, entry in entries if isinstance(entry, dict)}
 
 
@@ -167,16 +180,23 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     """Rule 3: the document on top of its system's file in the catalog."""
     if (path := _catalog_file(file)) is None or file.assumed is None:
         return document
-    base = placeholders.with_settings(schema.read_document(path), file.assumed.settings)
-    for table, key in ((base["poll"], "command"), (base["clients"], "command"), (base, "step_down")):
-        table[key] = _ON_HOST + shlex.quote(f"cd .. && {table[key]}") if key in table else ""
+    base = placeholders.with_settings(in_force.applied(schema.read_document(path), file.assumed))
+    if file.assumed.no_clients and file.clients is None:
+        base.pop("clients", None)
+        needs = {name: promise.needs for name, promise in catalog.promises().items()}
+        base["claims"] = {name: claim for name, claim in base["claims"].items() if "clients" not in needs[name]}
+    commands = [(base.get(name, {}), "command") for name in ("poll", "clients")]
+    for table, key in (*commands, *((base, key) for key in SERVER_COMMANDS if key != "start")):
+        if table.get(key):
+            table[key] = _ON_HOST + shlex.quote(f"cd .. && {table[key]}")
     base.get("replication", {}).pop("deciders", None)  # the Compose file has its own
     tables = {
-        "programs": programs.used_by(base["programs"], base["start"], []),
+        "programs": programs.used_by(base.get("programs", {}), base.get("start", ""), []),
         "claims": base["claims"],
         "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
-    kept = {key: value for key, value in base.items() if key not in _OWN_START}
+    forming = _FORMING if file.assumed.unformed else ()
+    kept = {key: value for key, value in base.items() if key not in _OWN_START or key in forming}
     return kept | document | {key: table | document.get(key, {}) for key, table in tables.items()}
 
 
@@ -205,8 +225,10 @@ class ComposeSystem(TomlSystem):
         self._members = {host: project.services[name] for host, name in zip(ensemble.nodes, members, strict=False)}
         self._create_names = partial(MemberNames, self._members)
         super().__init__(file, ensemble)
-        self._assumed = file.assumed or AssumedTable()
         self._format = registry.log_format(file.system) if file.system else None
+
+    def _member(self, host: str) -> str:
+        return self._members[host].name
 
     def _built_in(self, host: str = "") -> System | None:
         """The system in Python that the members are, with their timeouts, and with the port of one of them."""
@@ -335,6 +357,8 @@ class ComposeSystem(TomlSystem):
                     yield f"the bound of {claim.promise} is {claim.bound_s:g} s ({claim.formula})"
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
+        if self._assumed.unformed:
+            yield "nothing in the file makes them a cluster, so Onethrone does that, in the standard way"
         yield from self._assumed.notes
         yield from self._project.notes
 
@@ -344,7 +368,8 @@ class ComposeSystem(TomlSystem):
         one, own, file = self._members[host], super().server(host), self._file
         server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
         if (built_in := self._built_in(host)) is None:
-            return replace(server, files={**server.files, **_catalog_scripts(file)})
+            port = self._assumed.client_ports.get(one.name, 0)
+            return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=port)
         base, assumed, known = built_in.server(host), self._assumed, knowledge.of(file.system)
         if not (assumed.no_clients or file.clients):
             server = _with_commands_of(base, server, steps_down=known.steps_down)

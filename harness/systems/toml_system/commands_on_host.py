@@ -45,6 +45,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from typing import IO, TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -73,6 +74,8 @@ QUOTED_MAX = 600
 WORKING_DIRECTORY = "data"
 INIT_OUTPUT = "init.out"
 """The file in each server's working directory that holds what `init` printed."""
+LIBRARY = "lib"
+"""The folder beside this program with what scripts may import (`onethrone.on_host`)."""
 CHECK_LOG = "--check-log"
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
 
@@ -166,6 +169,9 @@ class Commands:
 
     def environment(self) -> dict[str, str]:
         variables = {**os.environ, "HOME": self.base if self.container else self.folder, **self.config.get("env", {})}
+        if os.path.isdir(library := os.path.join(self.base, LIBRARY)):
+            paths = filter(None, [variables.get("PYTHONPATH"), library])
+            variables.update(PYTHONPATH=":".join(paths), ONETHRONE_RUN=self.base)
         return {**variables, "ONETHRONE_HOST_VARIABLES": " ".join(variables)} if self.container else variables
 
     def shell(self, script: str, starts: bool = False) -> list[str]:
@@ -270,10 +276,27 @@ class Commands:
         guess = f" (did you mean {os.path.join(folder, close[0])}?)" if close else ""
         return f"{name} of log_files does not exist{guess}"
 
+    def _answers(self) -> Iterator[str | None]:
+        """The answers to polls.  A driver that misses one is replaced, or its late answer would pass for the next."""
+        while not self.config.get("poll_driver"):
+            yield self.output(self.config["poll"], POLL_DEADLINE_S)[1]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "bufsize": 0}
+        while True:
+            last = None
+            with (
+                contextlib.suppress(OSError),
+                self.spawn(self.shell(self.config["poll"]), start_new_session=True, **pipes) as driver,
+            ):
+                while (last := _next_line(driver)) and last.count("\n") == 1 and driver.poll() is None:
+                    yield last
+                os.killpg(driver.pid, signal.SIGKILL)
+            yield last
+
     def poll_forever(self) -> None:
+        answers = self._answers()
         while True:
             started = time.monotonic()
-            answer = self.output(self.config["poll"], POLL_DEADLINE_S)[1]
+            answer = next(answers)
             now = time.monotonic()
             log_event(answer=answer, at_s=round(now, 3), took_s=round(now - started, 3))
             time.sleep(max(0.01, started + self.config["every_s"] - time.monotonic()))
@@ -293,6 +316,21 @@ def _container(base: str) -> Setup:
     else:
         from container_on_host import Setup
     return Setup(base)
+
+
+def _next_line(driver: subprocess.Popen[bytes]) -> str | None:
+    """Ask a driver of polls.  Returns what it prints up to the end of a line; None if that is too slow or too long."""
+    assert driver.stdin is not None
+    assert driver.stdout is not None
+    deadline, text = time.monotonic() + POLL_DEADLINE_S, b""
+    with contextlib.suppress(OSError):  # it has ended, and its output says why
+        driver.stdin.write(b"\n")
+    while not text.endswith(b"\n"):
+        is_readable = select.select([driver.stdout], [], [], max(0.0, deadline - time.monotonic()))[0]
+        if not is_readable or len(text) > OUTPUT_MAX or not (part := driver.stdout.read(OUTPUT_MAX)):
+            return None
+        text += part
+    return text.decode("utf-8", "replace")
 
 
 def log_event(**fields: Any) -> None:

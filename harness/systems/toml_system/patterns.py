@@ -242,6 +242,24 @@ def _compile(expression: str) -> Any:
         return jmespath.compile(expression)
 
 
+def holds(condition: str, values: Mapping[str, Any]) -> bool:
+    """Whether a condition in JMESPath is true of these values.  Raises ValueError, also if it names another one."""
+    try:
+        compiled = _compile(condition)
+        unknown = [name for name in _fields(compiled.parsed) if name not in values]
+        is_true = _is_true(compiled.search(dict(values)))
+    except (JMESPathError, RecursionError, TypeError):
+        raise ValueError(f"needs a condition in JMESPath, as in \"w == 'majority'\", not {condition!r}") from None
+    if unknown:
+        raise ValueError(f"{unknown[0]} is not in [settings]; a word needs single quotes, and a number backticks")
+    return is_true
+
+
+def _fields(node: Any) -> list[str]:
+    children = [child for child in node["children"] if isinstance(child, dict)]
+    return [node["value"]] if node["type"] == "field" else [name for child in children for name in _fields(child)]
+
+
 def _literals(node: Any) -> list[str]:
     """Words, one of which is in every document that makes this condition true.  Empty if we cannot tell."""
     kind, children = node["type"], node["children"]

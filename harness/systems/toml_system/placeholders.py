@@ -9,7 +9,11 @@ The rules:
 2.  A value is inserted as it is, without quotes.
 3.  A setting has the type of its default.  One whose name ends in `_s` is in seconds.
 4.  Braces may also hold sums and products of numbers and numeric settings, so that a bound can follow from a timeout.
+5.  Any value may be conditional: `{ when = CONDITION, then = A, else = B }`.  The condition is in JMESPath, about the
+    settings.  If it is false and there is no `else`, the key is left out.
 
+>>> with_settings({"durability": {"when": "w == 'majority'", "then": "always"}}, {"w": "1"})
+{'settings': {'w': '1'}}
 >>> with_settings({"convergence": "{3 * election_s + 5}s"}, {"election_s": 1.5})["convergence"]
 '9.5s'
 >>> fill('{"w": {w}, "home": "${w}"}', {"w": "1"})
@@ -121,10 +125,28 @@ def with_settings(
         if isinstance(value, list) and depth < _DEPTH_MAX:
             return [filled(key, item, depth + 1) for item in value]
         if isinstance(value, dict) and depth < _DEPTH_MAX:
-            return {name: filled(name, item, depth + 1) for name, item in value.items()}
+            return table(key, value, depth + 1)
         return value
 
-    return {key: filled(key, value, 0) for key, value in document.items()} | {"settings": settings}
+    def table(at: str, written: dict[str, Any], depth: int) -> dict[str, Any]:
+        chosen = {key: _chosen(at, key, value, settings, problems) for key, value in written.items()}
+        return {key: filled(key, value, depth) for key, value in chosen.items() if value is not None}
+
+    return table("", document, 0) | {"settings": settings}
+
+
+def _chosen(at: str, key: str, value: Any, settings: Mapping[str, Value], problems: list[Problem] | None) -> Any:
+    """The value, or the branch of a conditional one (rule 5).  None leaves the key out."""
+    while isinstance(value, dict) and {"when", "then"} <= value.keys() <= {"when", "then", "else"}:
+        from onethrone.harness.systems.toml_system import patterns  # RE2 is slow to import
+
+        try:
+            value = value.get("then" if patterns.holds(str(value["when"]), settings) else "else")
+        except ValueError as error:
+            if problems is not None:
+                problems.append(Problem(at, key, f"when: {error}"))
+            return None
+    return value
 
 
 def _evaluate(formula: str, settings: Mapping[str, Value]) -> str:
@@ -151,6 +173,7 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
     services = [*document["services"], "servers"] if isinstance(document.get("services"), dict) else ()
     for path, text in _texts(document, ()):
         known = [*settings, *services, *BUILT_IN, *(OF_MEMBER if path[0] == "membership" else ())]
+        known += ["client_port"]  # not reserved, since files have settings of that name
         known += ["key"] if path == ("clients", "append") else []
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)

@@ -45,6 +45,8 @@ from onethrone.harness.systems.toml_system.tables import ClientsTable, SystemFil
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
+_NOT_ADDED = ("recognize", "decided_by", "quorum", "voter", "restarts_itself")
+"""The keys of `[imports]` that replace those of a `log_format`.  Products with the same library differ in them."""
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
 _EventLine = Annotated[tuple[_EventText, ...], Meta(min_length=1, max_length=TEXTS_MAX)]
@@ -150,11 +152,7 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
     for key, value in patterns.as_lists(base).items():
         if key == "symptoms":
             table[key] = _merged(table.get(key, {}), value)
-        elif key in (
-            "recognize",
-            "decided_by",
-            "quorum",
-        ):  # a product is told from others with the same library by its own lines
+        elif key in _NOT_ADDED:
             table.setdefault(key, value)
         else:
             table[key] = [*table.get(key, ()), *value]
@@ -220,7 +218,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
         yield Problem("", "id", "needs {host}, {sid}, {index} or {address}, or all servers would have the same one")
     if system.clients is not None and system.clients.port in system.ports:
         yield Problem("", "ports", f"{system.clients.port} is also the port of [clients]; choose another one there")
-    tables = {name: getattr(system, name) for name in ("poll", "stored", "clients", "membership")}
+    tables = {name: getattr(system, name) for name in ("in_force", "poll", "stored", "clients", "membership")}
     yield from null_characters({"": system, **tables})
     yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
@@ -258,6 +256,8 @@ def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
         yield Problem("", "members", "names a service twice")
     if system.init and not system.members:
         yield Problem("", "members", "is missing: init runs on the first of them")
+    elif system.in_force.command and system.sources("leads") and not system.members:
+        yield Problem("", "members", "is missing: the command under [in_force] runs on their hosts")
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:

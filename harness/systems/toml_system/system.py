@@ -46,6 +46,7 @@ from onethrone.harness.systems.toml_system import (
     clients_on_host,
     commands_on_host,
     images,
+    in_force,
     programs,
     services,
     steps_on_host,
@@ -59,7 +60,13 @@ from onethrone.harness.systems.toml_system.patterns import PatternSet
 from onethrone.harness.systems.toml_system.placeholders import fill, uses_names
 from onethrone.harness.systems.toml_system.schema import parse, read_document
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
-from onethrone.harness.systems.toml_system.tables import SERVER_COMMANDS, Patterns, StoredTable, SystemFile
+from onethrone.harness.systems.toml_system.tables import (
+    SERVER_COMMANDS,
+    AssumedTable,
+    Patterns,
+    StoredTable,
+    SystemFile,
+)
 from onethrone.harness.workloads.interface import Application
 from onethrone.nemesis.kinds.to_clients import TO_CLIENTS
 
@@ -77,8 +84,6 @@ def load_class(path: Path) -> type[System]:
     file = parse(document, path)
     description = first_comment(path) or file.title
     settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
-    # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
-    already_running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,))
 
     class FromFile(TomlSystem):
         __doc__ = description
@@ -87,11 +92,14 @@ def load_class(path: Path) -> type[System]:
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = self._settings = msgspec.structs.asdict(settings)
             configured = with_settings(file, partial(parse, document, path), values)
-            super().__init__(configured, ensemble, attached=isinstance(settings, already_running))
+            if assumed := getattr(settings, "ASSUMED", None):
+                configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)
+            super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
 
         def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-            """Implements `SupportsAttach`.  The file has the configuration, so this only checks the ports."""
-            for host, server in servers.items():
+            """Implements `SupportsAttach`.  Without [in_force], the file has the configuration."""
+            assumed = in_force.of_attached(self._file, servers)
+            for host, server in () if self._file.in_force.command else servers.items():
                 if missing := sorted({*self._file.ports} - server.listens):
                     raise UsageError(
                         f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
@@ -99,9 +107,11 @@ def load_class(path: Path) -> type[System]:
                         where="[attach]",
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
                     )
-            return ConfiguredServers(
-                already_running(**self._settings), {host: sid for sid, host in enumerate(servers, 1)}, {}
-            )
+            # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
+            running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace={"ASSUMED": assumed})
+            sids = {host: sid for sid, host in enumerate(servers, 1)}
+            settings = running(**self._settings | assumed.settings)
+            return ConfiguredServers(settings, sids, {}, client_ports=assumed.client_ports)
 
     class WithReleases(FromFile):
         __doc__ = description
@@ -161,10 +171,21 @@ class TomlSystem:
         self._ensemble = ensemble
         self._nodes = ensemble.nodes
         self._uses_names = uses_names(file)
+        self._assumed = file.assumed or AssumedTable()
         configured = {
             host: [fill(name, self._values(host)) for name in ("{id}", *file.aliases)] for host in self._nodes
         }
         self.names = self._create_names(self._nodes, configured, ensemble.found_names, ensemble.owners)
+        for host in self._nodes:
+            for name in self._assumed.names.get(self._member(host), ()):
+                self.names.learn(host, name)
+
+    def _member(self, host: str) -> str:
+        """The name of a host's server in `[assumed]`."""
+        return host
+
+    def _hosts_of(self, members: Collection[str]) -> tuple[str, ...]:
+        return tuple(host for host in self._nodes if self._member(host) in members)
 
     @property
     def polls(self) -> bool:
@@ -224,12 +245,18 @@ class TomlSystem:
                 durable_epochs=file.claims.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,
             ),
+            assumptions=self._assumed.notes,
             binding_reports=False,
             reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 
     def _replication(self) -> Replication | None:
-        return services.replication_of(self._file, self._ensemble.initial_nodes, attached=self._attached)
+        own = services.replication_of(self._file, self._ensemble.initial_nodes, attached=self._attached)
+        if own is None or self._file.assumed is None:
+            return own
+        ineligible = tuple(dict.fromkeys([*own.ineligible, *self._hosts_of(self._assumed.ineligible)]))
+        deciders = self._assumed.deciders if self._attached and self._file.in_force.command else own.deciders
+        return msgspec.structs.replace(own, ineligible=ineligible, deciders=deciders)
 
     def _services(self) -> Iterator[ServerSpec]:
         """Each copy of each of `[services]`.  Their placeholders are those of server 1, unless they have their own."""
@@ -251,7 +278,7 @@ class TomlSystem:
         return replace(
             spec,
             command=replace(spec.command, takes_wrappers=True),
-            files={PROGRAM: Path(commands_on_host.__file__).read_bytes, COMMANDS: configuration},
+            files={PROGRAM: Path(commands_on_host.__file__).read_bytes, COMMANDS: configuration, **in_force.HELPER},
             programs=programs.needed(self._programs(), start, file.user),
             user=file.user,
             shell_commands={"start": fill(start, values).strip()},
@@ -269,6 +296,7 @@ class TomlSystem:
             leader_reads=True,
             committed_reads=clients.committed_reads,
             application=application if clients.via else None,
+            without=self._hosts_of(self._assumed.without_data),
         )
 
     def server(self, host: str) -> ServerSpec:
@@ -292,6 +320,7 @@ class TomlSystem:
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,
                 commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes,
                 STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes,
+                **in_force.HELPER,
                 COMMANDS: lambda: json.dumps(self._configuration(host)).encode(),
             },
             programs=programs.needed(self._programs(), "" if self._attached else file.start, file.user or "root"),
@@ -388,6 +417,7 @@ class TomlSystem:
             file,
             programs=programs.used_by(file.programs, file.start, [file.poll.command, file.ready]),
             start="exec sleep infinity",
+            user="root" if file.in_force.command else file.user,  # only root may read the process of another user
             init="",
             after_start="",
             stored=StoredTable(),
@@ -413,12 +443,14 @@ class TomlSystem:
             "user": file.user or "nobody",
             "container": self._container(host) is not None,
             "attached": self._attached,
+            "env": {"ONETHRONE_PORTS": " ".join(map(str, self._own_ports(host)))} if self._attached else {},
             **{key: fill(getattr(file, key), values) for key in SERVER_COMMANDS},
             "boot_s": file.boot_s,
             "data_dir": self._data_dir(host),
             "log_files": [fill(name, values) for name in file.log_files],
             "poll": fill(file.poll.command, values),
             "stored": fill(file.stored.command, values),
+            "poll_driver": file.poll.driver,
             "every_s": file.poll.every_s,
             "ticks": bool(file.sources("alias")),
             "files": {name: file_content(entry, values) for name, entry in file.files.items()},
@@ -433,10 +465,19 @@ class TomlSystem:
             },
         }
 
+    def _own_ports(self, host: str) -> list[int]:
+        """The ports by which a script knows an attached server from others on its host (`onethrone.on_host`)."""
+        own = self._assumed.client_ports.get(host)
+        others = set(self._assumed.client_ports.values())
+        return [port for port in (own, *self._file.ports) if port and (port == own or port not in others)]
+
     def _shell_commands(self, host: str) -> dict[str, str]:
         """The file's commands for a host, by their keys.  An unknown address is `<n1>`."""
         nodes = {name: replace(node, address=node.address or f"<{name}>") for name, node in self._nodes.items()}
-        file, values = self._file_on(host), _placeholders(self._file, nodes, host, self._ensemble.members_for(host))
+        file, values = (
+            self._file_on(host),
+            _placeholders(self._file, nodes, host, self._ensemble.members_for(host), self._client_ports),
+        )
         commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
         del commands["join" if host == next(iter(nodes)) else "init"]
         commands |= {"[poll] command": file.poll.command, "[stored] command": file.stored.command}
@@ -454,20 +495,29 @@ class TomlSystem:
         directory = self._nodes[host].directory
         return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
+    @cached_property
+    def _client_ports(self) -> dict[str, int]:
+        """The value of `{client_port}`, by host."""
+        usual = self._file.as_store.port or next(iter(self._file.ports), 0)
+        return {host: self._assumed.client_ports.get(self._member(host), usual) for host in self._nodes}
+
     def _values(self, host: str, members: Collection[str] = ()) -> dict[str, str]:
         """The values of a host's placeholders.  The default `members` are those that its server starts with."""
-        values = _placeholders(self._file, self._nodes, host, members or self._ensemble.members_for(host))
+        members = members or self._ensemble.members_for(host)
+        values = _placeholders(self._file, self._nodes, host, members, self._client_ports)
         if host in self._ensemble.joined:  # server 1 may have left, or be the one that joins
             others = (node for name, node in self._ensemble.members_for(host).items() if name != host)
             values["first"] = next(others, self._nodes[host]).address
         return values
 
 
-def _placeholders(file: SystemFile, nodes: Mapping[str, Node], host: str, members: Collection[str]) -> dict[str, str]:
+def _placeholders(
+    file: SystemFile, nodes: Mapping[str, Node], host: str, members: Collection[str], ports: Mapping[str, int]
+) -> dict[str, str]:
     """The values of the placeholders on this host, which need not be one of the `members`."""
 
     def own(name: str) -> dict[str, str]:
-        values = _node_values(nodes, name)
+        values = _node_values(nodes, name) | {"client_port": str(ports[name])}
         return values | {"id": fill(file.id, values), "count": str(len(members))}
 
     lists = file.peers.values_on(host, {name: own(name) for name in nodes if name in members})

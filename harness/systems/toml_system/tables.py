@@ -91,6 +91,16 @@ class PollTable(PatternsTable, frozen=True):
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
+    driver: bool = False
+    """True if the command keeps running, and prints one line for each line that it reads."""
+
+
+class InForceTable(msgspec.Struct, frozen=True):
+    """A command that prints the settings of a server that we did not configure (`in_force`)."""
+
+    command: str = ""
+    services: bool = False
+    """Whether it also runs on the hosts of a Compose file's other services."""
 
 
 class ImportsTable(PatternsTable, frozen=True):
@@ -112,6 +122,10 @@ class ImportsTable(PatternsTable, frozen=True):
     """The patterns of each kind of symptom."""
     quorum: bool = True
     """False if a leader needs no followers, because it holds a lock in some store."""
+    voter: str = ""
+    """The pattern of a line that only a server with a vote logs.  Without it, any server with a role has a vote."""
+    restarts_itself: bool = False
+    """Whether one process may log several starts."""
     decided_by: Texts = ()
     """The log formats of the servers that may decide its failover (`harness.systems.compose.recognition`)."""
 
@@ -214,7 +228,7 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AssumedTable(msgspec.Struct, frozen=True):
-    """What a first boot of a Compose file showed (`harness.systems.compose.knowledge`).  Onethrone writes it."""
+    """What running servers showed (`in_force`, `harness.systems.compose.knowledge`).  Onethrone writes it."""
 
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The settings of the built-in system that match the members' own, such as their timeouts."""
@@ -229,6 +243,14 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """By member, the port for clients, and the one at which it shows its state."""
     deciders: Texts = ()
     """The services that decide the failover of the members, if these do not vote."""
+    names: dict[str, Texts] = msgspec.field(default_factory=dict)
+    """By member, what its peers call it."""
+    ineligible: Texts = ()
+    """The members that are never promoted."""
+    without_data: Texts = ()
+    """The members that only vote, and so get no clients."""
+    unformed: bool = False
+    """Whether the members wait to be made a cluster, which their system's `init` then does."""
     group: str = ""
     """In a system with many leaders, the group that is judged."""
     events: Texts = ()
@@ -305,6 +327,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     files: dict[str, Any] = msgspec.field(default_factory=dict)
     """Each file to create in the working directory before a server first starts: its text, or the `Path` to copy."""
     peers: PeersTable = PeersTable()
+    in_force: InForceTable = InForceTable()
     poll: PollTable = PollTable()
     patterns: PatternsTable = PatternsTable()
     imports: ImportsTable = msgspec.field(default_factory=ImportsTable)

@@ -1,26 +1,51 @@
-"""The client of consul.toml.  It runs on a server's host, and talks to that server, which forwards to the leader.
+"""The client of Consul.  It runs on a server's host, and talks to that server, which forwards to the leader.
 
-python3 client.py READS     answer "write 7", "read 7", "append 3 7" and "read_all", line by line
+python3 client.py serve READS    answer "write 7", "read 7", "append 3 7" and "read_all", line by line
+python3 client.py poll           for each line of input, print the server's state
+python3 client.py settings       print the settings in force
 """
 
 import base64
 import contextlib
 import http.client
 import json
+import re
 import sys
 import time
+from functools import cache
 from typing import Any
+
+from onethrone import on_host
 
 ALIVE = 1
 FIRST_READ_S = 2
 """A request that was forwarded to a leader who is cut off hangs for 30 s.  Meanwhile no other client would start."""
 
-server = http.client.HTTPConnection("127.0.0.1", 8500, timeout=FIRST_READ_S)
+server = http.client.HTTPConnection("127.0.0.1", timeout=FIRST_READ_S)
+
+
+@cache
+def headers() -> dict[str, str]:
+    """Point `server` at this host's agent.  Returns the header with its token, if it has one.  Raises OSError."""
+    agent = on_host.find("consul")
+    paths = [
+        path for flag in ("config-file", "config-dir") for dash in ("-", "--") for path in agent.options(dash + flag)
+    ]
+    config = "\n".join([*(agent.read_all(path, ".hcl", ".json") for path in paths), *agent.options("-hcl")])
+    config = re.sub(r"(?m)^\s*(#|//).*", "", config)
+    ports = re.findall(r'\bhttp"?\s*[:=]\s*(-?\d+)', config)
+    server.port = int(agent.option("-http-port") or agent.option("--http-port") or ["8500", *ports][-1])
+    if server.port not in agent.ports:
+        raise on_host.NotRunning(f"consul does not listen for HTTP without TLS (port {server.port})")
+    server.host = agent.address(server.port)
+    tokens = re.findall(r'\b(?:initial_management|master|acl_master_token)"?\s*[:=]\s*"([^"]+)', config)
+    token = "".join(tokens[-1:]) or agent.secret("CONSUL_HTTP_TOKEN")
+    return {"X-Consul-Token": token} if token else {}
 
 
 def request(method: str, path: str, data: str = "") -> Any:
     """Send one request to this server.  Returns the decoded response, or None if there is no such key."""
-    server.request(method, f"/v1/{path}", data or None)
+    server.request(method, f"/v1/{path}", data or None, headers())
     response = server.getresponse()
     body = response.read().decode()
     if response.status not in (200, 404):
@@ -86,5 +111,38 @@ def serve(reads: str) -> None:
             server.timeout = None
 
 
+def poll() -> None:
+    server.timeout = None
+    for _ in sys.stdin:
+        try:
+            agent = request("GET", "agent/self")
+            stats, member = agent["Stats"], agent["Member"]
+            own = f"{member['Addr']}:{member['Tags']['port']}"
+            print(json.dumps({"Stats": {key: stats[key] for key in ("raft", "consul")}, "own": own}), flush=True)
+        except (OSError, http.client.HTTPException) as error:
+            server.close()
+            print(type(error).__name__, *str(error).split(), flush=True)
+
+
+def settings() -> None:
+    try:
+        agent = request("GET", "agent/self")
+    except (OSError, http.client.HTTPException) as error:
+        sys.exit(f"it does not show its status, or needs a token that is not in its configuration: {error}".strip())
+    member, timeout = agent["Member"], re.fullmatch(r"(\d+)s", agent["DebugConfig"]["ConsulRaftElectionTimeout"])
+    answer = {
+        "settings": {"raft_multiplier": int(timeout[1])} if timeout else {},
+        "ports": [int(member["Tags"]["port"]), member["Port"]],
+        "client_port": server.port,
+    }
+    try:
+        request("GET", "kv/values/0?stale")
+    except (OSError, http.client.HTTPException) as error:
+        server.close()
+        if re.search("(?i)permission denied|acl not found", str(error)):
+            answer["no_clients"] = "its keys need a token that is not in its configuration"
+    print(json.dumps(answer))
+
+
 if __name__ == "__main__":
-    serve(sys.argv[1])
+    globals()[sys.argv[1]](*sys.argv[2:])

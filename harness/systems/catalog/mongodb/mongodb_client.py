@@ -1,4 +1,4 @@
-"""The client of mongodb.toml.  It runs on a server's host, and talks to that server.
+"""The client of MongoDB.  It runs on a server's host, and talks to that server.
 
 python3 client.py serve W CONCERN PREFERENCE    answer "write 7", "read 7", "append 3 7" and "read_all", line by line
 python3 client.py initiate TIMEOUT_S MEMBER...  create the replica set
@@ -6,30 +6,67 @@ python3 client.py step_down                     ask this server to stop being th
 python3 client.py reconfigure ACTION MEMBER     add, add_learner, promote or remove one member
 """
 
+import re
 import sys
 import time
+from functools import cache
+from typing import Any
 
 from pymongo import MongoClient, WriteConcern
 from pymongo.errors import PyMongoError
+
+from onethrone import on_host
 
 REFUSED = 3
 REFUSALS = ("ConfigurationInProgress", "NewReplicaSetConfigurationIncompatible", "NodeNotFound")
 """The errors of `replSetReconfig` that come before it stores the new configuration."""
 
 
-def connect(member: str) -> MongoClient:
-    """Connect to one member.  A retry would hide the outcome of the first attempt, so there are none."""
-    return MongoClient(member, directConnection=True, retryWrites=False, retryReads=False)
+def option(process: on_host.Process, flag: str, key: str = "") -> str:
+    """An option of mongod, from its command line, or else from the key of that name in its configuration file."""
+    config = process.read(process.option("--config") or process.option("-f"))
+    values = re.findall(rf"""^[^#\n]*\b{key or flag} *[:=] *["']?([^\s"'#,}}]+)""", config, re.MULTILINE)
+    return process.option(f"--{flag}", "".join(values[-1:]))
 
 
-server = connect("127.0.0.1")
+def login(process: on_host.Process) -> dict[str, str]:
+    """A replica set that wants passwords has a key file.  That also opens an arbiter, and a set without users."""
+    if not (path := option(process, "keyFile")):
+        return {}
+    if key := re.search(r"[\w+/=][\w+/=\s]*", process.read(path)):  # the first, if it is a list
+        return {"username": "__system", "password": "".join(key[0].split()), "authSource": "local"}
+    return {
+        "username": process.secret("MONGO_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER") or "root",
+        "password": process.secret("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD"),
+    }
+
+
+@cache
+def mongod() -> on_host.Process:
+    """This host's member, once it listens.  An image may first run a mongod of no replica set, to create users."""
+    while True:
+        for process in on_host.find_all("mongod"):
+            if process.ports and option(process, "replSet", "replSet(?:Name)?"):
+                return process
+        time.sleep(0.1)
+
+
+def connect(member: str = "", **options: Any) -> MongoClient:
+    """Connect to one member, by default this host's.  A retry would hide the outcome of the first attempt."""
+    process = mongod()
+    host, port = (member, None) if member else (process.address(process.ports[0]), process.ports[0])
+    options = {"directConnection": True, "retryWrites": False, "retryReads": False, **login(process), **options}
+    return MongoClient(host, port, **options)
+
+
+local = cache(connect)
 
 
 def write(w: str, key: int, value: int = 0) -> str:
     """Insert a document, or append the value to its list."""
-    if not server.admin.command("hello")["isWritablePrimary"]:
+    if not local().admin.command("hello")["isWritablePrimary"]:
         return "fail not the primary"  # certain, because the write was never sent
-    database = server.get_database("test", write_concern=WriteConcern(int(w) if w.isdigit() else w))
+    database = local().get_database("test", write_concern=WriteConcern(int(w) if w.isdigit() else w))
     if not value:
         database.values.insert_one({"_id": key})
         return "ok"
@@ -40,7 +77,7 @@ def write(w: str, key: int, value: int = 0) -> str:
 def read(collection: str, key: int, concern: str, preference: str) -> str:
     """This sends the command itself, because `find_one` ignores the preference `primary` on a direct connection."""
     options = {"readConcern": {"level": concern}, "$readPreference": {"mode": preference}}
-    response = server.test.command({"find": collection, "filter": {"_id": key}, **options}, check=False)
+    response = local().test.command({"find": collection, "filter": {"_id": key}, **options}, check=False)
     if not response["ok"]:
         return f"fail {response['codeName']}"
     return ok([value for document in response["cursor"]["firstBatch"] for value in document.get("list", [key])])
@@ -52,11 +89,11 @@ def ok(values: list[int]) -> str:
 
 def read_all() -> str:
     """Write a marker on the primary, and wait until this server has it, and so every earlier write."""
-    with connect(server.admin.command("hello").get("primary", "127.0.0.1")) as primary:
+    with connect(local().admin.command("hello").get("primary", "")) as primary:
         marker = primary.test.get_collection("markers", write_concern=WriteConcern("majority")).insert_one({})
-    while not server.test.markers.find_one(marker.inserted_id):
+    while not local().test.markers.find_one(marker.inserted_id):
         time.sleep(0.05)
-    return ok([document["_id"] for document in server.test.values.find()])
+    return ok([document["_id"] for document in local().test.values.find()])
 
 
 def serve(w: str, read_concern: str, read_preference: str) -> None:
@@ -77,27 +114,27 @@ def serve(w: str, read_concern: str, read_preference: str) -> None:
 def initiate(timeout_s: str, *members: str) -> None:
     for member in members:
         connect(member).admin.command("ping")  # waits until it listens
-    if "setName" not in server.admin.command("hello"):
+    if "setName" not in local().admin.command("hello"):
         timeout_ms = round(float(timeout_s) * 1000)
         config = {
-            "_id": "rs",
+            "_id": option(mongod(), "replSet", "replSet(?:Name)?").partition("/")[0],
             "members": [{"_id": index, "host": member} for index, member in enumerate(members)],
             "settings": {"electionTimeoutMillis": timeout_ms, "heartbeatIntervalMillis": min(2000, timeout_ms // 5)},
         }
-        server.admin.command("replSetInitiate", config)
+        local().admin.command("replSetInitiate", config)
 
 
 def step_down() -> None:
     """The server stays out of elections for 3 s.  The usual 60 s could leave a majority without a candidate."""
-    response = server.admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
+    response = local().admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
     print(response.get("codeName", "ok"))  # it refuses if it is not the primary, or if no secondary catches up
 
 
 def reconfigure(action: str, host: str) -> None:
     """Like `rs.add` and `rs.remove` of the shell.  It is safe to repeat."""
-    if not server.admin.command("hello")["isWritablePrimary"]:
+    if not local().admin.command("hello")["isWritablePrimary"]:
         refuse("not the primary")
-    config = server.admin.command("replSetGetConfig")["config"]
+    config = local().admin.command("replSetGetConfig")["config"]
     old = {member["host"]: member for member in config["members"]}
     new = {name: member for name, member in old.items() if name != host or action != "remove"}
     if action != "remove":
@@ -105,12 +142,12 @@ def reconfigure(action: str, host: str) -> None:
         unused_id = max(member["_id"] for member in old.values()) + 1
         new[host] = {"_id": unused_id, "host": host, **old.get(host, {}), "votes": votes, "priority": votes}
     if action == "promote":
-        members = server.admin.command("replSetGetStatus")["members"]
+        members = local().admin.command("replSetGetStatus")["members"]
         if not any(member["name"] == host and member["stateStr"] == "SECONDARY" for member in members):
             refuse(f"{host} is not a secondary yet")
     if new != old:
         config.update(members=list(new.values()), version=config["version"] + 1)
-        response = server.admin.command("replSetReconfig", config, check=False)
+        response = local().admin.command("replSetReconfig", config, check=False)
         if not response["ok"]:
             (refuse if response["codeName"] in REFUSALS else sys.exit)(response["errmsg"])
 

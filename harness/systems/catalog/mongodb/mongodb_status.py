@@ -1,38 +1,92 @@
-"""The poll of mongodb.toml.  Prints this server's state, its term, and whom it takes for the primary, as JSON.
+"""Asks the MongoDB server on this host about itself.
 
-With the argument `members`, it prints the members in this server's own configuration instead.
-
-It sends its messages itself, because importing all of pymongo for every poll would keep a processor busy.
+python3 status.py poll        for each line of input, print its state, its term, and whom it takes for the primary
+python3 status.py members     print the members in its own configuration
+python3 status.py settings    print the settings in force
 """
 
 import json
-import socket
-import struct
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import bson
+from pymongo.errors import PyMongoError
 
-OP_MSG = 2013
+from onethrone import on_host
 
-connection = socket.create_connection(("127.0.0.1", 27017))
-stream = connection.makefile("rb")
+if TYPE_CHECKING:
+    from onethrone.harness.systems.catalog.mongodb.mongodb_client import connect, mongod, option
+else:
+    from client import connect, mongod, option
 
-
-def call(command: str, argument: object = 1, database: str = "admin") -> Any:
-    request = {command: argument, "$db": database, "$readPreference": {"mode": "nearest"}}
-    body = bytes(5) + bson.encode(request)  # no flags, and one section
-    connection.sendall(struct.pack("<4i", 16 + len(body), 1, 0, OP_MSG) + body)
-    length = struct.unpack("<4i", stream.read(16))[0]
-    return bson.decode(stream.read(length - 16)[5:])
+HEARTBEAT_TIMEOUT_S = 10
+"""The default, for which the bounds have room."""
 
 
-if sys.argv[1:] == ["members"]:
-    # A member that is `newlyAdded` has no vote yet, and replSetGetConfig hides that.
-    for config in call("find", "system.replset", "local")["cursor"]["firstBatch"]:
+def poll() -> None:
+    """The status has a list of members, too, but that can show two primaries, and can be half a minute old."""
+    admin = connect(serverSelectionTimeoutMS=1000).admin
+    for _ in sys.stdin:
+        try:
+            status, hello = admin.command("replSetGetStatus", check=False), admin.command("isMaster")
+            answer = {"state": status.get("myState", 0), "term": status.get("term"), "primary": hello.get("primary")}
+            print(json.dumps(answer) if status["ok"] or status["code"] != 13 else "unauthorized", flush=True)
+        except PyMongoError as error:
+            print(type(error).__name__, flush=True)
+
+
+def members() -> None:
+    """A member that is `newlyAdded` has no vote yet, and replSetGetConfig hides that."""
+    for config in connect().local.system.replset.find():
         for member in config["members"]:
             print(member["host"], "" if member["votes"] and not member.get("newlyAdded") else "learner")
-else:
-    # The status has a list of members, too, but that can show two primaries, and can be half a minute old.
-    status, hello = call("replSetGetStatus"), call("hello")
-    print(json.dumps({"state": status.get("myState", 0), "term": status.get("term"), "primary": hello.get("primary")}))
+
+
+def settings() -> None:
+    process = on_host.find("mongod")
+    name = option(process, "replSet", "replSet(?:Name)?").partition("/")[0]
+    if not process.ports:
+        sys.exit("mongod does not listen yet")
+    if not name:
+        answer: dict[str, Any] = {"votes": False}
+    elif any(option(process, flag, "mode").startswith("require") for flag in ("tlsMode", "sslMode")):
+        answer = {"no_bounds": "its servers accept only TLS, which Onethrone's client for MongoDB does not use"}
+    else:
+        answer = {"ports": mongod().ports, "client_port": mongod().ports[0], **of_replica_set()}
+        answer.setdefault("settings", {})["replica_set"] = name
+    print(json.dumps(answer))
+
+
+def of_replica_set() -> dict[str, Any]:
+    admin = connect(serverSelectionTimeoutMS=5000).admin
+    response = admin.command("replSetGetConfig", allowable_errors=["no replset config has been received"])
+    if not response["ok"]:
+        return {"unformed": True}
+    config, me = response["config"], admin.command("isMaster").get("me")
+    voters = [member for member in config["members"] if member["votes"]]
+    own = next((member for member in voters if member["host"] == me), None)
+    if own is None:
+        return {"votes": False}
+    timeouts = config["settings"]
+    election_s = timeouts["electionTimeoutMillis"] / 1000 + max(
+        0, timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
+    )
+    answer = {
+        "settings": {"election_s": election_s},
+        "names": [me],
+        "voters": len(voters),
+        "has_data": is_current(own),
+        "notes": [f"{me} has priority 0, so it never becomes the primary"] * (not own["priority"] and is_current(own)),
+    }
+    if not all(map(is_current, voters)):  # a majority of the voters can then be too few for a write
+        answer["settings"] |= {"w": "1", "read_concern": "local", "all_voters_store": False}
+        answer["notes"] += ["an arbiter or a delayed member votes, so clients write with w = 1, and loss is not judged"]
+    return answer
+
+
+def is_current(member: dict[str, Any]) -> bool:
+    """Whether a member stores each write at once."""
+    return not (member["arbiterOnly"] or member.get("secondaryDelaySecs") or member.get("slaveDelay"))
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()

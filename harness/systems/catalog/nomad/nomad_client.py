@@ -1,23 +1,42 @@
-"""The client of nomad.toml.  It runs on a server's host, and talks to that server, which forwards to the leader.
+"""The client of Nomad.  It runs on a server's host, and talks to that server, which forwards to the leader.
 
 Each value is a namespace.  Variables would do, too, but Nomad 1.3 has none.
 
 python3 client.py serve READS    answer "write 7", "read 7" and "read_all", line by line
-python3 client.py step_down ID   ask this server to hand its leadership to another one
+python3 client.py step_down      ask this server to hand its leadership to another one
+python3 client.py poll           for each line of input, print the server's state
+python3 client.py settings       print the settings in force
 """
 
 import http.client
 import json
+import re
 import sys
 import time
+from functools import cache
 from typing import Any
 
-server = http.client.HTTPConnection("127.0.0.1", 4646)
+from onethrone import on_host
+
+server = http.client.HTTPConnection("127.0.0.1")
+
+
+@cache
+def headers() -> dict[str, str]:
+    """Point `server` at this host's agent.  Returns the header with its token, if it has one.  Raises OSError."""
+    agent = on_host.find("nomad")
+    paths = [*agent.options("-config"), *agent.options("--config")]
+    config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(agent.read_all(path, ".hcl", ".json") for path in paths))
+    server.port = int(["4646", *re.findall(r'\bhttp"?\s*[:=]\s*"?(\d+)(?![\d.])', config)][-1])
+    if server.port not in agent.ports:
+        raise on_host.NotRunning(f"nomad does not listen on port {server.port}")
+    server.host, token = agent.address(server.port), agent.secret("NOMAD_TOKEN")
+    return {"X-Nomad-Token": token} if token else {}
 
 
 def request(method: str, path: str, body: str = "") -> Any:
     """Send one request.  Returns the decoded response, or None if there is no such thing."""
-    server.request(method, f"/v1/{path}", body)
+    server.request(method, f"/v1/{path}", body, headers())
     response = server.getresponse()
     text = response.read().decode()
     if response.status == 404 and method == "GET":
@@ -62,8 +81,39 @@ def serve(reads: str) -> None:
             print("info" if in_doubt else "fail", *str(error).split(), flush=True)
 
 
-def step_down(own_id: str) -> None:
+def address_of(agent: dict[str, Any]) -> str:
+    """How Raft names the server whose `agent/self` this is."""
+    tags = agent["member"]["Tags"]
+    return f"{tags.get('rpc_addr', agent['member']['Addr'])}:{tags['port']}"
+
+
+def poll() -> None:
+    for _ in sys.stdin:
+        try:
+            agent = request("GET", "agent/self")
+            stats = {key: agent["stats"][key] for key in ("raft", "nomad")}
+            print(json.dumps({"stats": stats, "own": address_of(agent)}), flush=True)
+        except (OSError, http.client.HTTPException) as error:
+            server.close()
+            print(type(error).__name__, *str(error).split(), flush=True)
+
+
+def settings() -> None:
     try:
+        agent = request("GET", "agent/self")
+    except (OSError, http.client.HTTPException) as error:
+        sys.exit(f"it does not show its status without TLS, or needs a token in NOMAD_TOKEN: {error}".strip())
+    answer = {
+        "settings": {"raft_multiplier": agent["config"]["Server"].get("RaftMultiplier") or 1},
+        "ports": [int(agent["member"]["Tags"]["port"]), agent["member"]["Port"]],
+        "client_port": server.port,
+    }
+    print(json.dumps(answer))
+
+
+def step_down() -> None:
+    try:
+        own_id = address_of(request("GET", "agent/self"))
         if request("GET", "status/leader?stale") == own_id:  # a follower would forward the request to the leader
             peers = sorted(request("GET", "status/peers?stale"))
             print(request("PUT", f"operator/raft/transfer-leadership?address={peers[peers.index(own_id) - 1]}"))

@@ -5,7 +5,8 @@ from onethrone.harness.systems.compose.system import formats
 
 
 def test_each_system_is_found_in_its_own_folder_or_in_the_catalog() -> None:
-    known = {each.name for each in formats() if knowledge.of(each.name) != knowledge.Knowledge()}
+    names = [each.name for each in formats()]
+    known = {name for name in names if knowledge.description(name) or knowledge.of(name) != knowledge.Knowledge()}
     assert known >= {"etcd", "zookeeper", "nats", "consul", "nomad", "mongodb", "kraft", "vault"}
 
 

@@ -174,7 +174,8 @@ def test_brokers_finished_jobs_and_single_services_are_no_second_cluster() -> No
 def test_of_two_tiers_the_chosen_one_is_tested_and_the_other_is_named() -> None:
     logs = logs_of(**{f"p{n}": patroni(f"p{n}") for n in range(1, 5)}, **STORE)
     file = SystemFile(compose="compose.yaml", members=tuple(STORE))
-    keys = document.recognized(document.checked_tier(file, Path("compose.yaml"), logs, []), logs, {"ea": "it is gone"})
+    tier = document.checked_tier(file, Path("compose.yaml"), logs, [])
+    keys = document.recognized(tier, logs, document.inspected(tier, {"ea": "it is gone"}))
     assert (keys.system, keys.members) == ("etcd", ["ea", "eb", "ec"])
     assert 'members = ["p1", "p2", "p3", "p4"]' in keys.assumed.notes[0]
     assert "ea could not be inspected" in keys.assumed.no_bounds

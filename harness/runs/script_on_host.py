@@ -1,0 +1,31 @@
+"""Runs one command among its files, in a folder that is gone afterwards.  Standard library only, Python 3.9.
+
+python3 -c "$(cat script_on_host.py)" < '{"command": "python3 a.py", "files": {"a.py": BASE64}, "env": {}, ...}'
+"""
+
+import base64
+import json
+import os
+import subprocess
+import sys
+import tempfile
+
+
+def main() -> int:
+    request = json.load(sys.stdin)
+    with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
+        for name, content in request["files"].items():
+            os.makedirs(os.path.dirname(path := os.path.join(folder, name)), exist_ok=True)
+            with open(path, "wb") as file:
+                file.write(base64.b64decode(content))
+        env = {**os.environ, **request["env"], "HOME": folder}
+        env["PYTHONPATH"] = ":".join(filter(None, [env.get("PYTHONPATH"), os.path.join(folder, "lib")]))
+        argv = ["timeout", "-s", "KILL", str(request["within_s"]), "sh", "-c", request["command"]]
+        status = subprocess.run(argv, cwd=folder, env=env, stdin=subprocess.DEVNULL, check=False).returncode
+    if status in (-9, 137):
+        print(f"\nthe command did not end within {request['within_s']:g} s", file=sys.stderr)
+    return int(status != 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,1 +1,0 @@
-"""What we know of these systems in a Compose file (`harness.systems.compose.knowledge`)."""

@@ -1,0 +1,196 @@
+"""Lets a script of a system file find its server.  Standard library only, Python 3.9.
+
+The model.  A script runs on its server's host, whether Onethrone started the server, started its container, or found
+it running.  It reads ports and passwords from the server's process, so no secret has to leave the host.
+
+    from onethrone import on_host
+
+    server = on_host.find("thingd")
+    port = int(server.option("--port", "7000"))
+    client = thing.connect(server.address(port), port, password=server.secret("THING_PASSWORD"))
+
+The rules:
+
+1.  A host may run other servers of the same program, which a client must never write to.  So `find` considers only the
+    processes that the run has started, or those that listen on a port of the attached server.
+2.  A path means what it means to the server.  No link leads out of its container.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import socket
+import struct
+from collections.abc import Iterator
+from functools import cached_property
+
+__all__ = ["NotRunning", "Process", "find", "find_all", "init_output"]
+
+_FILE_BYTES_MAX = 1 << 20
+_LINKS_MAX = 40
+_LISTEN = "0A"
+
+
+class NotRunning(ConnectionRefusedError):
+    """There is no such server on this host now.  So a request to it was certainly not sent."""
+
+
+class Process:
+    """A process on this host.  What cannot be read, because it has ended or is another user's, is empty."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+
+    @cached_property
+    def argv(self) -> list[str]:
+        """Its command line."""
+        return _text(f"/proc/{self.pid}/cmdline").rstrip("\0").split("\0")
+
+    @cached_property
+    def env(self) -> dict[str, str]:
+        """Its environment.  Some servers overwrite theirs with a title, so that of their container counts too."""
+        bundle = json.loads(_run_file("container/config.json") or "{}")
+        entries = [*bundle.get("process", {}).get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
+        return dict(entry.split("=", 1) for entry in entries if "=" in entry)
+
+    @property
+    def ports(self) -> list[int]:
+        """The TCP ports on which it listens, in order."""
+        return sorted({port for _, port in self._listeners})
+
+    def address(self, port: int) -> str:
+        """The address at which it accepts connections to this port: the loopback address if it listens there."""
+        bound = [address for address, own in self._listeners if own == port]
+        return "127.0.0.1" if not bound or {*bound} & {"127.0.0.1", "0.0.0.0", "::"} else bound[0]
+
+    def option(self, name: str, default: str = "") -> str:
+        """The last value of an option on its command line, given as `--port 1` or as `--port=1`."""
+        return [default, *self.options(name)][-1]
+
+    def options(self, name: str) -> list[str]:
+        """All values of an option that may be repeated."""
+        return re.findall(f"\0{re.escape(name)}[=\0]([^\0]*)", "\0".join(self.argv))
+
+    def secret(self, *names: str) -> str:
+        """The first of these variables that is set, or else the content of the file that `NAME_FILE` names."""
+        values = (self.env.get(name) or self.read(self.env.get(f"{name}_FILE", "")).strip() for name in names)
+        return next(filter(None, values), "")
+
+    def read(self, path: str) -> str:
+        """The first megabyte of a regular file, relative to its working directory."""
+        real = self.path(path)
+        return _text(real) if os.path.isfile(real) else ""
+
+    def read_all(self, path: str, *suffixes: str) -> str:
+        """Like `read`, but of a folder it returns the files with these suffixes, one after the other."""
+        names = sorted(next(os.walk(self.path(path)), ("", [], []))[2]) if path else []
+        return self.read(path) + "\n".join(self.read(f"{path}/{name}") for name in names if name.endswith(suffixes))
+
+    def path(self, path: str) -> str:
+        """Where a script can open what the process calls `path` (rule 2)."""
+        root, links = f"/proc/{self.pid}/root", 0
+        pending = os.path.join(_link(f"/proc/{self.pid}/cwd"), path).split("/")[::-1]
+        done: list[str] = []
+        while pending:
+            name = pending.pop()
+            if name in ("", ".", ".."):
+                done = done[:-1] if name == ".." else done
+            elif not (target := _link(os.path.join(root, *done, name))):
+                done.append(name)
+            elif (links := links + 1) > _LINKS_MAX:
+                return ""
+            else:
+                done = [] if target.startswith("/") else done
+                pending += target.split("/")[::-1]
+        return os.path.join(root, *done)
+
+    @cached_property
+    def _listeners(self) -> list[tuple[str, int]]:
+        folder, sockets = f"/proc/{self.pid}", set()
+        with contextlib.suppress(OSError):
+            sockets = {_link(f"{folder}/fd/{name}") for name in os.listdir(f"{folder}/fd")}
+        rows = [line.split() for table in ("tcp", "tcp6") for line in _text(f"{folder}/net/{table}").splitlines()]
+        return [_endpoint(row[1]) for row in rows if row[3:4] == [_LISTEN] and f"socket:[{row[9]}]" in sockets]
+
+    def _runs(self, programs: tuple[str, ...]) -> bool:
+        """A script is known by its own name, and a server that has replaced its command line by its first word."""
+        words = [os.path.basename(word.partition(" ")[0]) for word in self.argv[:2]]
+        names = {_text(f"/proc/{self.pid}/comm").strip(), *words[: 2 if words[0].startswith("python") else 1]}
+        return not names.isdisjoint(programs)
+
+
+def find(*programs: str, anywhere: bool = False) -> Process:
+    """The first of `find_all`.  Raises NotRunning."""
+    for process in find_all(*programs, anywhere=anywhere):
+        return process
+    raise NotRunning(f"{programs[0]} is not running")
+
+
+def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
+    """The processes of this host's server that run one of these programs: those that listen first, then by age.
+
+    Args:
+        programs: Names without a folder, such as "redis-server".
+        anywhere: Whether to consider all processes of the host, despite rule 1.
+    """
+    parents = dict(_parents())
+    processes = [process for process in map(Process, parents) if process._runs(programs)]
+    ports, first = os.environ.get("ONETHRONE_PORTS"), _run_file("server.pid")
+    if ports and not anywhere:
+        processes = [process for process in processes if {*map(int, ports.split())} & {*process.ports}]
+    elif first and ports is None and not anywhere:
+        processes = [process for process in processes if _descends(process.pid, int(first), parents)]
+    return sorted(processes, key=lambda process: not process.ports)
+
+
+def init_output() -> str:
+    """What the command `init` printed, such as a token.  Empty before that, and if the cluster formed by itself."""
+    return Process(os.getpid()).read(path) if not os.path.islink(path := _run_path("data/init.out")) else ""
+
+
+def _parents() -> Iterator[tuple[int, int]]:
+    """Each living process with its parent, the oldest first."""
+    stats = {int(name): _text(f"/proc/{name}/stat").rpartition(")")[2].split() for name in _pids()}
+    living = {pid: fields for pid, fields in stats.items() if fields and fields[0] != "Z"}
+    return ((pid, int(living[pid][1])) for pid in sorted(living, key=lambda pid: (int(living[pid][19]), pid)))
+
+
+def _pids() -> Iterator[str]:
+    return filter(str.isdigit, os.listdir("/proc"))
+
+
+def _descends(pid: int, ancestor: int, parents: dict[int, int]) -> bool:
+    while pid in parents and pid != ancestor:
+        pid = parents[pid]
+    return pid == ancestor
+
+
+def _endpoint(text: str) -> tuple[str, int]:
+    """An address and a port as /proc writes them: in hexadecimal, the address in words of this machine's byte order."""
+    address, _, port = text.partition(":")
+    packed = b"".join(struct.pack("=I", int(word, 16)) for word in re.findall(".{8}", address))
+    family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
+    return socket.inet_ntop(family, packed).removeprefix("::ffff:"), int(port, 16)
+
+
+def _run_path(name: str) -> str:
+    return os.path.join(os.environ.get("ONETHRONE_RUN", "/nonexistent"), name)
+
+
+def _run_file(name: str) -> str:
+    return _text(_run_path(name))
+
+
+def _text(path: str) -> str:
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        return file.read(_FILE_BYTES_MAX).decode(errors="replace")
+    return ""
+
+
+def _link(path: str) -> str:
+    with contextlib.suppress(OSError):
+        return os.readlink(path)
+    return ""
