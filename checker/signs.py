@@ -79,9 +79,12 @@ def _absences(table: Table, fault: Fault) -> Iterator[Absence]:
             yield from (Absence(fact.kind, fact.host, fault, *span) for span in extent.recorded)
         elif fact.kind == "drops":
             cuts[fact.host][fact.peer] = cuts[fact.peer][fact.host] = extent.recorded
-    quorum = quorum_at(table, fault.since)
+    quorum, deciders = quorum_at(table, fault.since), table.run.deciders
     for host in table.run.ensemble:
-        if cuts[host] and not quorum.is_quorum(table.run.ensemble.keys() - cuts[host].keys()):
+        has_deciders = 2 * len(cuts[host].keys() & deciders) < len(deciders)
+        if cuts[host] and not (
+            has_deciders if deciders else quorum.is_quorum(table.run.ensemble.keys() - cuts[host].keys())
+        ):
             yield from (Absence("cut", host, fault, *span) for span in union(cuts[host].values()))
 
 
@@ -203,6 +206,48 @@ def _absentee_led(at: Occurrence) -> bool:
 @_sign("no server reported that it installed a snapshot; that takes low thresholds, and the event `snapshot`")
 def _snapshot(at: Occurrence) -> bool:
     return bool(at.during(at.table.ops("snapshot")))
+
+
+# ---- a primary and its deciders ----
+
+
+def _deciders_lost(at: Occurrence, fault: Fault) -> set[str]:
+    """Those that a fault stops, or cuts off from the primary, for long enough to be missed."""
+    primaries = {host for host in at.table.run.ensemble if at.role(host, fault.since) == "LEADING"}
+    return {
+        fact.host
+        for fact, extent in fault.effects.items()
+        if fact.kind in ("down", "paused") or (fact.kind == "drops" and fact.peer in primaries)
+        if extent.recorded.length_ns >= at.table.run.detection_ns
+    }.intersection(at.table.run.deciders)
+
+
+@_sign("the primary never lacked most deciders for long enough to miss them")
+def _deciders_out(at: Occurrence) -> bool:
+    return any(2 * len(_deciders_lost(at, fault)) > len(at.table.run.deciders) for fault in at.faults)
+
+
+@_sign("no cut left the primary with a minority of the deciders")
+def _decider_with_primary(at: Occurrence) -> bool:
+    count = len(at.table.run.deciders)
+    return any(count / 2 < len(_deciders_lost(at, one.fault)) < count for one in at.deposed if one.how == "cut")
+
+
+@_sign("no replica took over while a decider was out")
+def _decider_lost(at: Occurrence) -> bool:
+    return any(
+        fault.since < win.time < fault.until and _deciders_lost(at, fault) for fault in at.faults for win in at.wins
+    )
+
+
+@_sign("the primary did not die while a replica was cut off from it")
+def _lagging_replica(at: Occurrence) -> bool:
+    return any(
+        old.since in at.table.when("drops", of=replica).recorded
+        for old in at.deposed
+        for replica in at.table.run.ensemble
+        if old.how == "down" and replica != old.host
+    )
 
 
 # ---- disks and restarts ----

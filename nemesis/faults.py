@@ -10,6 +10,7 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
 
     {"down": [hosts]}           the server does not run
     {"paused": [hosts]}         it runs, but executes nothing
+    {"program": [hosts]}        one of its programs is paused or dead, and the others go on
     {"drops": {a: [b]}}         a drops whatever comes from b
     {"degraded": {a: [b]}}      what comes to a from b may be lost, late, doubled, reordered or damaged
     {"clock": [hosts]}          its clock does not run at the rate of true time, or leapt

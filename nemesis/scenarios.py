@@ -9,6 +9,7 @@ The rules:
 1.  A scenario knows roles, timeouts and events, and no system.
 2.  A correct system keeps its promises in every scenario.
 3.  A scenario may miss.  It is *reached* only if the history has the signs that it `shows`.
+4.  A scenario is for servers that vote, for a primary that deciders replace, or for both.
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
@@ -30,6 +31,7 @@ from msgspec.structs import replace
 
 from onethrone.nemesis import templates
 from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
+from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.kinds.interface import Fault, FaultTemplate, When, log_uniform
 from onethrone.nemesis.kinds.members import VIA
 from onethrone.nemesis.limits import Limits, within
@@ -42,6 +44,7 @@ from onethrone.nemesis.script import (
     DELAY,
     DETECTED,
     ELECTED,
+    GAP,
     LOAD,
     LOOKING,
     QUIET,
@@ -96,11 +99,23 @@ class Sign(enum.Enum):
     MEMBER_CHANGE = "a change of members took effect"
     OVERLAPPING_CHANGES = "a change of members was requested while another was undecided"
     CHANGE_AT_DEPOSED = "a change of members went to a cut-off leader"
+    DECIDER_LOST = "a replica took over while a decider was down or cut off"
+    DECIDERS_OUT = "most deciders were down, paused or cut off from the primary for long enough to be missed"
+    DECIDER_WITH_PRIMARY = "the primary was cut off from most deciders, and still reached one"
+    LAGGING_REPLICA = "the primary died while a replica was cut off from its writes"
 
     @property
     def key(self) -> str:
         """Its name in a history, and in `checker.signs`."""
         return self.name.lower().replace("_", "-")
+
+
+class Among(enum.Flag):
+    """The clusters in which a scenario makes sense."""
+
+    VOTERS = enum.auto()
+    REPLICAS = enum.auto()
+    ANY = VOTERS | REPLICAS
 
 
 class Scenario(NamedTuple):
@@ -114,6 +129,7 @@ class Scenario(NamedTuple):
         introduces: The kinds of fault that it exists for, and that are not drawn at random.
         lasts_long: Whether it takes tens of seconds, also in a fast run.
         is_race: Whether a fault has to land within a small part of a timeout, which is rare in a fast run.
+        among: The clusters for which it is.
     """
 
     name: str
@@ -123,12 +139,19 @@ class Scenario(NamedTuple):
     introduces: tuple[str, ...]
     lasts_long: bool
     is_race: bool
+    among: Among
+
+    def suits(self, context: Context) -> bool:
+        """Whether it is for this kind of cluster."""
+        return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
 
     def draw(self, script: Script) -> list[Fault]:
         """Its faults, timed from its beginning.  Raises Impossible.
 
         A sequence is pointless without some of its steps, so it has to keep to `max_down` as a whole.
         """
+        if not self.suits(script.context):
+            raise Impossible(needs="servers that vote" if script.context.primary else "a primary with replicas")
         for _ in range(DRAWS_MAX):
             script.begin()
             self.write(script)
@@ -151,8 +174,14 @@ def _keeps_to_limit(faults: list[Fault], context: Context) -> bool:
         return True
     end_s = max(fault.latest_s + (fault.for_s or 0) for fault in faults)
     schedule = Schedule.storm_only(faults, servers=context.servers, end_s=end_s)
-    _, refused = within(schedule, Limits(context.max_down), [f"n{index + 1}" for index in range(context.servers)])
+    servers = [f"n{index + 1}" for index in range(context.servers)]
+    deciders = tuple(f"d{index + 1}" for index in range(_deciders(context)))
+    _, refused = within(schedule, Limits(context.max_down), servers, services=deciders, deciders=deciders)
     return not refused
+
+
+def _deciders(context: Context) -> int:
+    return context.primary.apart if context.primary else 0
 
 
 SCENARIOS: dict[str, Scenario] = {}
@@ -160,13 +189,17 @@ SCENARIOS: dict[str, Scenario] = {}
 
 
 def scenario(
-    *shows: Sign, introduces: tuple[str, ...] = (), lasts_long: bool = False, is_race: bool = False
+    *shows: Sign,
+    introduces: tuple[str, ...] = (),
+    lasts_long: bool = False,
+    is_race: bool = False,
+    among: Among = Among.VOTERS,
 ) -> Callable[[Callable[[Script], None]], Scenario]:
     """Makes a `Scenario` of a function, with the function's name and the first line of its docstring."""
 
     def register(write: Callable[[Script], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race)
+        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race, among)
         return SCENARIOS[name]
 
     return register
@@ -175,7 +208,7 @@ def scenario(
 # ---- any kind of fault -----------------------------------------------------------------------------------------------
 
 
-@scenario()
+@scenario(among=Among.ANY)
 def random_faults(script: Script) -> None:
     """The leader is deposed, and a few faults of any kind overlap the election."""
     rng, timeout_s = script.rng, script.context.timeout_s
@@ -192,7 +225,7 @@ def random_faults(script: Script) -> None:
             script.add(replace(fault, at_s=rng.uniform(0, 0.5 * for_s)))
 
 
-@scenario(Sign.FAILOVER)
+@scenario(Sign.FAILOVER, among=Among.ANY)
 def failover(script: Script) -> None:
     """Two leaders in turn are down, paused or cut off until the others have replaced them."""
     separating = list(itertools.islice(script.separating, 2))
@@ -375,13 +408,102 @@ def snapshot(script: Script) -> None:
     _make_leader(script, behind)
 
 
+# ---- a primary and its deciders --------------------------------------------------------------------------------------
+
+
+@scenario(Sign.FAILOVER, among=Among.REPLICAS)
+def dead_primary(script: Script) -> None:
+    """The primary is down until a replica has replaced it, and then has to rejoin."""
+    script.start(CRASH, "leader")
+    script.converge()
+
+
+@scenario(Sign.DECIDERS_OUT, among=Among.REPLICAS)
+def primary_loses_deciders(script: Script) -> None:
+    """The primary is cut off from the store or the Sentinels, and still reaches its replicas and its clients."""
+    _require_deciders(script, 1)
+    script.start(SILENT_CUT, "leader", FROM_STORE)
+    _outlast_failover(script)
+
+
+@scenario(Sign.DECIDERS_OUT, among=Among.REPLICAS)
+def deciders_down(script: Script) -> None:
+    """Most servers of the store, or most Sentinels, are down or paused for longer than it takes to miss them."""
+    _require_deciders(script, 1)
+    script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
+
+
+@scenario(Sign.FAILOVER, among=Among.REPLICAS)
+def frozen_agent(script: Script) -> None:
+    """The primary's agent, such as Patroni, is paused until a replica is promoted, while its database goes on."""
+    if not (agent := script.context.primary and script.context.primary.agent):
+        raise Impossible(needs="an agent beside each server (`agent` under [replication])")
+    script.start(("pause",), "leader", process=agent)
+    _outlast_failover(script)
+
+
+@scenario(Sign.DECIDER_LOST, among=Among.REPLICAS)
+def failover_without_decider(script: Script) -> None:
+    """A minority of the deciders is down or cut off, and the others have to replace a dead primary."""
+    _require_deciders(script, 3)
+    script.start([*script.any_of("kill", "pause", "partition"), *CRASH], "minority")
+    script.sleep(script.rng.uniform(0, 0.5))
+    script.start(CRASH, "leader")
+    script.converge()
+
+
+@scenario(Sign.DECIDER_WITH_PRIMARY, among=Among.REPLICAS)
+def decider_beside_primary(script: Script) -> None:
+    """A partition leaves the primary with a minority of the deciders, which still see it alive."""
+    _require_deciders(script, 3)
+    script.start(SILENT_CUT, "leader, minority", "split")
+    _outlast_failover(script)
+
+
+@scenario(Sign.LAGGING_REPLICA, among=Among.REPLICAS)
+def lagging_replica(script: Script) -> None:
+    """Replication stops while the primary takes writes, and the primary then dies with its host."""
+    cut = script.start(CUT, script.rng.choice(("follower", "followers")), FROM_PEERS)
+    script.maybe(LOAD, "leader", writers=1, writes=200)
+    script.sleep(script.rng.uniform(0.1, 0.4))
+    script.start(("host-kill", *CRASH), "leader")  # its kernel would deliver what a killed server has left to send
+    script.sleep(seconds=CUT_S)
+    script.stop(cut)
+    script.converge()
+
+
+@scenario(Sign.FAILOVER, among=Among.REPLICAS)
+def returning_primary(script: Script) -> None:
+    """A primary is paused or cut off until it is replaced, and returns just as its successor dies."""
+    old = script.start([*script.any_of("pause", "partition"), *CUT], "leader")
+    script.converge()
+    script.maybe(LOAD, f"leader except {old}", writers=1, writes=30)
+    script.sleep(BRIEF)
+    script.start(CRASH, f"leader except {old}")
+    script.stop(old)
+    script.sleep(DETECTED)
+
+
+def _require_deciders(script: Script, count: int) -> None:
+    if _deciders(script.context) < count:
+        raise Impossible(needs=f"{count} or more deciders on hosts of their own")
+
+
+def _outlast_failover(script: Script) -> None:
+    """Waits for a successor if one is due, and then gives the clients time to write to both primaries."""
+    script.sleep(DETECTED - GAP)
+    script.converge()
+    script.maybe(LOAD, "all", writers=1, writes=30)
+    script.sleep(GAP)
+
+
 # ---- disks and restarts ----------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.HELD_SYNC)
+@scenario(Sign.HELD_SYNC, among=Among.ANY)
 def power_cut_in_sync(script: Script) -> None:
     """The power fails everywhere while syncs wait, and the servers with the slow disks return first."""
-    slow = script.rng.choice(("followers", "followers", "majority-with-leader"))
+    slow = script.rng.choice(("followers", "followers", "leader" if script.context.primary else "majority-with-leader"))
     sync = script.rng.uniform(0.15, 0.3)
     disks = script.start(("disk-slow",), slow, delay_ms=script.ms(sync))
     load = script.maybe(LOAD, "leader", writers=2)
@@ -394,7 +516,7 @@ def power_cut_in_sync(script: Script) -> None:
     script.converge()
 
 
-@scenario(Sign.RECOVERING)
+@scenario(Sign.RECOVERING, among=Among.ANY)
 def crash_in_recovery(script: Script) -> None:
     """A server crashes again and again while it recovers, and at last its leader does."""
     victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
@@ -412,7 +534,7 @@ def crash_in_recovery(script: Script) -> None:
 # ---- faults that last ------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.LONG_CUT, lasts_long=True)
+@scenario(Sign.LONG_CUT, lasts_long=True, among=Among.ANY)
 def long_cut(script: Script) -> None:
     """A silent cut lasts until TCP and the servers' retries have backed off, also in a fast run."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
@@ -420,7 +542,7 @@ def long_cut(script: Script) -> None:
     script.sleep(seconds=max(script.rng.uniform(*LONG_CUT_S), 3 * script.context.detect_s))
 
 
-@scenario(Sign.WHOLE_BOUND, lasts_long=True)
+@scenario(Sign.WHOLE_BOUND, lasts_long=True, among=Among.ANY)
 def gray_failure(script: Script) -> None:
     """One server or link half works for longer than the bound, beside a healthy majority."""
     gray = [template for template in templates.others() if _is_gray(template)]
@@ -434,7 +556,7 @@ def gray_failure(script: Script) -> None:
 # ---- names, members and data -----------------------------------------------------------------------------------------
 
 
-@scenario(Sign.WRONG_NAME, introduces=NAME_KINDS)
+@scenario(Sign.WRONG_NAME, introduces=NAME_KINDS, among=Among.ANY)
 def wrong_name(script: Script) -> None:
     """A name is wrong, or a server has moved, just when its peers have to connect again."""
     if not (faults := script.names.next()):
@@ -485,7 +607,7 @@ def overlapping_changes(script: Script) -> None:
         raise Impossible(needs="two spare hosts")
 
 
-@scenario(introduces=tuple(name for name, kind in KINDS.items() if kind.alone))
+@scenario(introduces=tuple(name for name, kind in KINDS.items() if kind.alone), among=Among.ANY)
 def damaged_data(script: Script) -> None:
     """One server loses or damages its data, always the same one, so that the others keep a quorum with theirs."""
     if not (template := next(script.damaging, None)):
@@ -579,7 +701,8 @@ def _any_event(script: Script, within_s: float) -> When:
     rng = script.rng
     after_ms = float(rng.choice((0, 0, log_uniform(rng, 1, 200))))
     within_s = round(min(within_s, WHEN_BOUNDS["within_s"][1]), 3)
-    return When(rng.choice(script.context.events), rng.choice(("", "voter")), after_ms=after_ms, within_s=within_s)
+    whose = ("",) if script.context.primary else ("", "voter")
+    return When(rng.choice(script.context.events), rng.choice(whose), after_ms=after_ms, within_s=within_s)
 
 
 def _is_gray(template: FaultTemplate) -> bool:

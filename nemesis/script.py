@@ -35,7 +35,7 @@ from msgspec.structs import replace
 from onethrone.nemesis import name_rounds, templates
 from onethrone.nemesis.faults import KINDS, WHEN_BOUNDS
 from onethrone.nemesis.kinds.dns import ANSWERS
-from onethrone.nemesis.kinds.interface import CONVERGED, Fault, When
+from onethrone.nemesis.kinds.interface import CONVERGED, Fault, FaultTemplate, When
 from onethrone.nemesis.member_rounds import MEMBER_KINDS, Changes, MemberRounds
 from onethrone.nemesis.name_rounds import NAME_KINDS, NameRounds
 from onethrone.nemesis.schedule import with_scaled_params
@@ -63,11 +63,30 @@ STEP_S = 0.002
 SETTLE_S = 2.0
 
 
+class Primary(NamedTuple):
+    """Who replaces a primary, where the servers do not vote.
+
+    Attributes:
+        deciders: The number of the store's servers, or of the Sentinels, that faults can reach.
+        are_members: Whether they share the members' hosts, so that no fault hits one of them alone.
+        agent: The program that promotes and demotes each server, if that is not the server itself.
+    """
+
+    deciders: int = 0
+    are_members: bool = False
+    agent: str = ""
+
+    @property
+    def apart(self) -> int:
+        """The number of deciders on hosts of their own."""
+        return 0 if self.are_members else self.deciders
+
+
 class Context(NamedTuple):
     """What a storm knows of its cluster.  Times are in seconds.
 
     Attributes:
-        servers: The number of voters.
+        servers: The number of voters, or of a primary and its replicas.
         kinds: The kinds of fault to draw from.
         supporting: Further kinds that scenarios may name.
         events: The events that the system reports.
@@ -78,6 +97,7 @@ class Context(NamedTuple):
         answers: The wrong answers to lookups for which the run has time.
         changes: Which changes of members are possible.
         max_down: Maximum number of servers that are broken at once (`nemesis.limits`).
+        primary: None if the servers vote.
     """
 
     servers: int
@@ -91,6 +111,7 @@ class Context(NamedTuple):
     answers: Collection[str] = ANSWERS
     changes: Changes = Changes()
     max_down: int | None = None
+    primary: Primary | None = None
 
     @property
     def timeout_s(self) -> float:
@@ -124,8 +145,8 @@ class Script:
         self.rng, self.context = rng, context
         self.minority = (context.servers - 1) // 2
         kinds, detect_s = context.independent_kinds, context.detect_s
-        self.deposing = templates.pool(rng, templates.deposing(), kinds)
-        self.others = templates.pool(rng, templates.others(), swarm or kinds)
+        self.deposing = templates.pool(rng, self._suited(templates.deposing()), kinds)
+        self.others = templates.pool(rng, self._suited(templates.others()), swarm or kinds)
         self.separating = templates.pool(rng, templates.permanent(), kinds)
         self.damaging = templates.pool(rng, templates.alone(), kinds)
         self.members = MemberRounds(rng, context.kinds, context.servers, context.changes, detect_s)
@@ -134,6 +155,10 @@ class Script:
         )
         self._ids = (f"s{number}" for number in itertools.count(1))
         self.begin()
+
+    def _suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
+        primary = self.context.primary
+        return usual if primary is None else templates.with_deciders(usual, primary.apart)
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""

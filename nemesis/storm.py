@@ -15,6 +15,8 @@ The rules:
     swarm testing (Groce et al., 2012).  Scenarios that introduce a chosen kind get every second round.
 4.  During majority recovery a minority is down, paused or cut off.  The leader is cut off if partitions are allowed,
     so that every run tests `stepping-down`.
+5.  A primary's rounds are long, so few fit.  Its storm begins with the `PRIMARY_BASIC` ones, a failover first, and
+    only the primary is out during majority recovery.
 
 Example: `draw(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -47,6 +49,16 @@ ISOLATE = FaultTemplate("partition", "", "isolate")
 """What cuts the leader off during majority recovery."""
 BASIC = (scenarios.failover, scenarios.uncommitted_tail, scenarios.stale_voter, scenarios.power_cut_in_sync)
 """The scenarios that find the most common bugs."""
+PRIMARY_BASIC = (
+    scenarios.dead_primary,
+    scenarios.primary_loses_deciders,
+    scenarios.deciders_down,
+    scenarios.frozen_agent,
+    scenarios.failover_without_decider,
+)
+"""Those that show whether a primary is replaced, what is lost, and whether there can be two."""
+PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
+"""About how long those and the recovery phases take: in timeouts, and in seconds for restarts."""
 OPENING = 3 * len(BASIC) // 2
 """Number of rounds until each of those has had its turn.  Nothing overlaps them."""
 OVERLAP = 0.15
@@ -117,6 +129,11 @@ def draw(
     )
 
 
+def primary_s(detect_s: float) -> float:
+    """The time limit in which a primary's basic scenarios fit, rounded up to half a minute."""
+    return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S) / 30)
+
+
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
     lacks = {name: SCENARIOS[name].why_not(context) for name in chosen or SCENARIOS}
     if chosen and all(lacks.values()):
@@ -129,8 +146,11 @@ def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[S
     basic = [each for each in BASIC if each in possible]
     long = templates.shuffles(rng, [each for each in possible if each.lasts_long])
     rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
+    opening = [each for each in PRIMARY_BASIC if each in possible]
+    yield from opening
     while True:
-        in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(rest, len(rest))]
+        fresh, opening = [each for each in rest if each not in opening], []
+        in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(fresh, len(fresh))]
         for index in range(0, len(in_pass) or 1, 2):
             yield from (scenarios.random_faults, *in_pass[index : index + 2])
 
@@ -235,6 +255,7 @@ def _permanent(script: Script, tolerated: int | None, isolate_leader: bool | Non
     """The faults of rule 4.  A cluster that may have shrunk loses only its leader."""
     kinds = script.context.kinds
     tolerated = min(script.minority if tolerated is None else tolerated, 1 if REMOVE in kinds else 4)
+    tolerated = 1 if script.context.primary else tolerated
     if not tolerated:
         return []
     pool = templates.pool(script.rng, templates.permanent(), kinds)
@@ -250,7 +271,7 @@ def _permanent(script: Script, tolerated: int | None, isolate_leader: bool | Non
 
 def _check_size(context: Context, duration_s: float) -> None:
     """A recovery phase ends with convergence, so it rarely takes longer than a round, however long the bounds are."""
-    if context.servers < VOTERS_MIN:
+    if context.servers < VOTERS_MIN and not context.primary:
         raise ScheduleError(
             f"an ensemble of {context.servers} loses its quorum with any server; a schedule needs at least {VOTERS_MIN}"
         )

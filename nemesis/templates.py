@@ -7,8 +7,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TypeVar
 
 from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.kinds.interface import Fault, FaultTemplate
 from onethrone.nemesis.schedule import with_scaled_params
+from onethrone.nemesis.targets import STORE, role_of
 
 T = TypeVar("T")
 
@@ -36,6 +38,25 @@ def permanent() -> list[FaultTemplate]:
 def alone() -> list[FaultTemplate]:
     """Those that damage a server permanently."""
     return [template for kind in KINDS.values() for template in kind.alone]
+
+
+def with_deciders(usual: Sequence[FaultTemplate], deciders: int) -> list[FaultTemplate]:
+    """These templates for a primary with so many deciders on hosts of their own.
+
+    What hits a follower also hits a decider, and what hits all links of the leader also hits only those to the
+    deciders.  A service gets no fault for which it would have to be prepared.
+    """
+    more = [one._replace(targets="voter") for one in usual if one.targets == "follower"]
+    more += [one._replace(shape=FROM_STORE) for one in usual if (one.targets, one.shape) == ("leader", "isolate")]
+
+    def is_possible(template: FaultTemplate) -> bool:
+        kind = KINDS[template.kind]
+        if role_of(template.targets) != STORE and template.shape != FROM_STORE:
+            return True
+        is_plain = kind.hits_services and not any(backend.is_prepared for backend in kind.backends)
+        return is_plain and deciders >= (3 if template.targets == "minority" else 1)
+
+    return list(filter(is_possible, [*usual, *more]))
 
 
 def fault_of(rng: random.Random, template: FaultTemplate, timeout_s: float, for_s: float | None = None) -> Fault:

@@ -438,16 +438,17 @@ class Cluster:
         """
         return self.fault("partition", *targets, shape=shape)
 
-    def kill(self, *targets: str | Iterable[str]) -> Fault:
+    def kill(self, *targets: str | Iterable[str], process: str = "") -> Fault:
         """Kill these servers with SIGKILL.  They start again when the fault ends.  See `fault`.
 
         Args:
             targets: Hosts, lists of hosts, or targets such as "leader".
+            process: The name of the only program to kill, such as "patroni".  Default: the whole server.
 
         Returns:
             The fault, which is in force.
         """
-        return self.fault("kill", *targets)
+        return self.fault("kill", *targets, **({"process": process} if process else {}))
 
     def stop(self, *targets: str | Iterable[str]) -> Fault:
         """Stop these servers gracefully.  They start again when the fault ends.  See `fault`.
@@ -460,16 +461,17 @@ class Cluster:
         """
         return self.fault("stop", *targets)
 
-    def pause(self, *targets: str | Iterable[str]) -> Fault:
+    def pause(self, *targets: str | Iterable[str], process: str = "") -> Fault:
         """Pause these servers with SIGSTOP.  See `fault`.
 
         Args:
             targets: Hosts, lists of hosts, or targets such as "leader".
+            process: The name of the only program to pause, such as "patroni".  Default: the whole server.
 
         Returns:
             The fault, which is in force.
         """
-        return self.fault("pause", *targets)
+        return self.fault("pause", *targets, **({"process": process} if process else {}))
 
     def storm(self, kinds: str | Sequence[str] = ()) -> Fault:
         """Inject faults that are drawn from the seed, in the background.

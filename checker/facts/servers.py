@@ -177,6 +177,8 @@ def crashes(table: Table) -> Rows:
                 times = extent.sure | (extent.may & fault.pending("ok", "info"))
                 fatal = table.when("broken" if fact.kind == "disk" else fact.kind, of=fact.host).may
                 explained[fact.host].append(times & fatal)
+            elif fault.started and fault.value.process:
+                explained[fact.host].append(_our_stops(table, fact.host, extent.may))
     for fact, (_, absent, _) in table.rows("absent"):
         stopped, down = (table.when(kind, of=fact.host).sure for kind in ("stopped", "down"))
         ran_at, ours = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER, union(explained[fact.host])
@@ -188,6 +190,13 @@ def crashes(table: Table) -> Rows:
             for _, until in absent.overlapping(since, since + 1)
         ]
         yield Fact("crashed", fact.host), Extent.exactly(Intervals(spans))
+
+
+def _our_stops(table: Table, host: str, during: Intervals) -> Intervals:
+    """A server whose program we killed may end with it, and is restarted as a whole when that fault ends."""
+    asked = [op for op in table.by_host("stopped").get(host, ()) if op.value.asked and op.time in during]
+    absent = table.when("absent", of=host).may
+    return Intervals(span for op in asked for span in absent.overlapping(op.earliest, op.latest + 1))
 
 
 def is_same_process(table: Table, one: Op, later: Op) -> bool:

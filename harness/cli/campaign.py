@@ -46,10 +46,10 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
-from onethrone.harness.plan.checks import MIN_PARTICIPANTS
+from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import own_copy
 from onethrone.harness.plan.options import Options
-from onethrone.harness.plan.schema import Plan, usual_hosts
+from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.options import limits_of
@@ -197,8 +197,9 @@ def _check_options(options: _Options) -> None:
 
 
 def _check_hosts(options: _Options) -> None:
+    least = MIN_REPLICATED if options.systems or options.path else MIN_PARTICIPANTS  # the plan's check knows the system
     for hosts in options.hosts:
-        if (count := len(provisioners.parse(hosts).names)) < MIN_PARTICIPANTS:
+        if (count := len(provisioners.parse(hosts).names)) < least:
             raise UsageError(
                 f"--hosts {hosts}: that is {plural(count, 'host')}, and an election needs at least {MIN_PARTICIPANTS}",
                 remedy="Give --hosts lab:3 for three throwaway hosts, or --hosts n1,n2,n3 for your own.",
@@ -319,7 +320,7 @@ def _document(options: _Options) -> Document:
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
     seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each night tries other schedules
     keys = options.plan_keys()
-    largest = max(usual_hosts(run.system, run.system_settings) or 5 for run in runs)
+    largest = max(max(_usual_sizes(run)) for run in runs)
     hosts = {"ensembles": [f"lab:{largest}"]} | keys.pop("hosts", {})
     if options.own_hosts and (allowed := [name for spec in specs if not spec.provisioned for name in spec.names]):
         hosts["allowed"] = allowed
@@ -337,10 +338,14 @@ def _target_table(run: Plan, sizes: list[int]) -> Document:
     table: Document = {"system": {run.system: settings} if settings else run.system}
     if run.hosts.systems:
         table["systems"] = run.hosts.systems
+    return table | {"servers": sizes or _usual_sizes(run)}
+
+
+def _usual_sizes(run: Plan) -> list[int]:
     if usual := usual_hosts(run.system, run.system_settings):
-        return table | {"servers": sizes or [usual]}
+        return [usual]
     three_suffice = set(run.hosts.systems) <= set(provisioners.parse("lab:3").names)
-    return table | {"servers": sizes or ([3, 5] if three_suffice else [5])}
+    return list(replica_sizes(run.system, run.system_settings)) or ([3, 5] if three_suffice else [5])
 
 
 def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans.CampaignPlan]:

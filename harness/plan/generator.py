@@ -17,14 +17,18 @@ from onethrone.nemesis.faults import Draw, default_kinds
 from onethrone.nemesis.kinds.backends import POWER
 from onethrone.nemesis.kinds.dns import ANSWERS
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import SETTLE_S, Context
+from onethrone.nemesis.script import SETTLE_S, Context, Primary
 from onethrone.nemesis.timeline import timed
 
 
 def context(run: Mapping[str, Any], timing: Timing, kinds: Collection[str]) -> Context:
     """What a storm of these kinds knows of a run whose op `run` has this value."""
+    run_op = msgspec.convert(run, schema.RunOp)
+    deciders, replication = run_op.deciders, run_op.replication
     return Context(
-        servers=len(msgspec.convert(run, schema.RunOp).voters),
+        servers=len(run_op.voters),
+        primary=replication
+        and Primary(len(deciders), not run_op.ensemble.keys().isdisjoint(deciders), replication.agent),
         kinds=kinds,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
@@ -70,12 +74,14 @@ def usual_kinds(profile: Profile, has_spares: bool = False, capabilities: Collec
     """The kinds that are drawn on hosts against this system if none are asked for.
 
     Hosts that can really lose their power would, and take minutes to boot.  The user has to ask for that.
+    Likewise for wrong names beside a primary: its deciders look names up too, and no bound allows for that.
     """
     if profile.lease:
         return default_kinds(Draw.STORES | Draw.CANDIDATES)
     usual = Draw.SERVERS | Draw.SPARES if has_spares else Draw.SERVERS
     has_power_cuts = profile.features.survives_power_cut and POWER.name not in capabilities
-    return default_kinds(usual | Draw.DURABLE if has_power_cuts else usual)
+    kinds = default_kinds(usual | Draw.DURABLE if has_power_cuts else usual)
+    return [kind for kind in kinds if not (profile.replication and kind in name_rounds.NAME_KINDS)]
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:

@@ -42,6 +42,7 @@ from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
+from onethrone.nemesis import storm
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
@@ -182,11 +183,19 @@ def usual_hosts(system: str, settings: SystemSettings | None) -> int:
     return profile.fixed_hosts or profile.candidate_traits.usual_hosts
 
 
+def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ...]:
+    """The usual numbers of servers for a primary with its replicas; none if the servers vote.  Raises UsageError."""
+    plan = Plan(system=system, system_settings=settings, hosts=HostsPlan(make="lab:3"))
+    return (3, 2) if system_of(plan).profile().replication else ()
+
+
 def time_limit_s(plan: Plan, system: System) -> float:
     """The length of a drawn schedule: the plan's, or else the system's default."""
     if plan.time.limit_s:
         return plan.time.limit_s
     profile = system.profile()
+    if profile.replication:
+        return max(profile.timing.run_s if plan.time.speedup == 1 else 0.0, storm.primary_s(profile.timing.detect_s))
     if plan.time.speedup == 1 or profile.lease:  # whose default counts in leases
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

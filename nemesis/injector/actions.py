@@ -43,6 +43,7 @@ from onethrone.nemesis.injector.network.addresses import check_book, check_home,
 from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
 from onethrone.nemesis.injector.server import releases
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
+from onethrone.nemesis.injector.server.programs import HeldProgram
 from onethrone.nemesis.injector.server.throttle import Throttle
 
 CLOCK_GAP_S = 0.06
@@ -465,12 +466,15 @@ class HostClockAction(Action):
 
 
 class PauseAction(Action):
-    """Every process of the server is stopped with SIGSTOP."""
+    """Every process of the server is stopped with SIGSTOP, or only those with the name `process`."""
 
     do = "pause"
 
     def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
+        if "process" in request:
+            self.held[fault_id] = server
+            return (yield from _hold_program(self.host, request, signal.SIGSTOP))
         server.paused.add(fault_id)
         self.host.update_watchdog()
         verified = yield from server.pause()
@@ -481,16 +485,23 @@ class PauseAction(Action):
     def undo(self, fault_id: str, retry: bool) -> Operation:
         verified: dict[str, Any] = {}
         for server in self.host.servers.values():
-            if retry or fault_id in server.paused:
+            if retry or fault_id in server.paused or fault_id in self.held:
+                self._release_program(fault_id)
                 server.paused.discard(fault_id)
                 verified.update((yield from server.resume()))
         return verified
 
+    def _release_program(self, fault_id: str) -> None:
+        if fault_id in self.held:
+            self.held.pop(fault_id).halted.pop(fault_id, None)
+
     def faults(self) -> set[str]:
-        return {fault for server in self.host.servers.values() for fault in server.paused}
+        return {fault for server in self.host.servers.values() for fault in server.paused}.union(self.held)
 
     def heal(self) -> Operation:
         problems = []
+        for fault_id in list(self.held):
+            self._release_program(fault_id)
         for server in self.host.servers.values():
             server.paused.clear()
             try:
@@ -498,6 +509,10 @@ class PauseAction(Action):
             except Refused as error:
                 problems.append(str(error))
         return _raise_problems(problems)
+
+
+def _hold_program(host: Host, request: dict[str, Any], number: int) -> Operation:
+    return HeldProgram(host.server(request), request, number, host.later, host.update_watchdog).start()
 
 
 class ThrottleAction(Action):
@@ -521,7 +536,11 @@ class ThrottleAction(Action):
 
 
 class KillAction(Action):
-    """The server is killed, or with `how` "stop" stopped gracefully.  With `isolate`, the host is cut off first."""
+    """The server is killed, or with `how` "stop" stopped gracefully.  With `isolate`, the host is cut off first.
+
+    With `process`, only the processes of that name are killed.  Only the server knows how to start them, so the end of
+    the fault restarts all of it.
+    """
 
     do = "kill"
     undo_stage = 1  # servers start when all else is undone
@@ -534,7 +553,11 @@ class KillAction(Action):
         verified: dict[str, Any] = {}
         if request.get("isolate"):
             verified.update(set_net(self.host, fault_id, net.NetFault({}, isolate=True)))
+        if "process" in request and server.attached:
+            raise Refused("one program of an attached server can be paused, but not killed")
         server.down.add(fault_id)
+        if "process" in request:
+            return (yield from server.lose_program(_hold_program(self.host, request, signal.SIGKILL)))
         if server.attached:
             self.host.update_watchdog()
         verified.update((yield from server.kill(how)))
@@ -549,6 +572,8 @@ class KillAction(Action):
         verified: dict[str, Any] = {}
         for server in self.host.servers.values():
             if fault_id in server.down:
+                if server.halted.pop(fault_id, None) is not None:
+                    yield from server.kill("kill")
                 server.down.discard(fault_id)
                 if server.should_run:
                     try:
@@ -567,6 +592,7 @@ class KillAction(Action):
         for server in self.host.servers.values():
             holders = set(server.down)
             server.down.clear()
+            server.halted = {fault: own for fault, own in server.halted.items() if fault not in holders}
             if holders and server.attached:
                 try:
                     yield from self.host.bring_up(server)

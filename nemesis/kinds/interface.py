@@ -52,7 +52,7 @@ ENDLESS_S = 7 * 86_400.0
 
 Effects = list[dict[str, Any]]
 
-EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu", "names")
+EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu", "names", "program")
 """The effects that the checkers know (`nemesis.faults` says what each means)."""
 LINK_EFFECTS = ("drops", "degraded")
 STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock", "cpu": "poor"}
@@ -182,6 +182,7 @@ class Param(NamedTuple):
     target: bool = False
 
 
+PROCESS = "process"
 PORT = Param("only connections to this port, in both directions", 1, 65_535, optional=True, whole=True)
 
 
@@ -548,6 +549,23 @@ class OnServers(Kind):
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return "its daemon, in a session of its own, goes on" if "daemons" in evidence else ""
+
+
+class OnPrograms(OnServers):
+    """A kind that signals a whole server, or with the parameter `process` only one of its programs."""
+
+    params: ClassVar[Mapping[str, Param]] = {
+        PROCESS: Param("the name of the only program to hit, such as patroni", optional=True, text=r"[\w.+-]{1,100}")
+    }
+
+    def simulation_of(self, params: Params) -> str:
+        return "" if PROCESS in params else self.simulation
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{"program" if PROCESS in params else self.effect: list(hosts)}]
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        return (f"{value[PROCESS]} on " if PROCESS in value else "") + super().describe(begins, hosts, value)
 
 
 class OnLinks(Kind):

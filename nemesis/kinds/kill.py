@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.nemesis.kinds.interface import PROCESS, Draw, FaultTemplate, OnPrograms, Params
 
 
-class Kill(OnServers):
+class Kill(OnPrograms):
     name = "kill"
     doc = "The server is killed (SIGKILL) and started again at the end."
     effect = "down"
@@ -23,3 +26,13 @@ class Kill(OnServers):
     drawn = Draw.ALWAYS
     simulation = "Kill"
     synonyms = ("crash",)
+
+    def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """A server may end with one of its programs, as a container does with its process 1."""
+        ended = [host for host, own in evidence.items() if own.get("gone")] if PROCESS in params else []
+        effects = {"down": ended, "program": [host for host in evidence if host not in ended]}
+        return {"effects": [{name: hosts} for name, hosts in effects.items() if hosts]} if ended else {}
+
+    def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
+        has_ended = "pids" in evidence and evidence["gone"]
+        return "the whole server ended with it" if has_ended else super().describe_evidence(evidence)

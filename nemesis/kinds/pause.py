@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnServers
+from onethrone.nemesis.kinds.interface import Draw, FaultTemplate, OnPrograms
 
 
-class Pause(OnServers):
+class Pause(OnPrograms):
     name = "pause"
     doc = (
         "The server is suspended (SIGSTOP), and resumes when the fault ends. A server that is down is suspended as "

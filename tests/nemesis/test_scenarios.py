@@ -12,7 +12,7 @@ from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, Draw, default_kinds
 from onethrone.nemesis.scenarios import LONG_CUT_S, SCENARIOS, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.script import CRASH, CUT, ELECTED, LOOKING, SUPPORTING, Context, Script
+from onethrone.nemesis.script import CRASH, CUT, ELECTED, LOOKING, SUPPORTING, Context, Primary, Script
 from onethrone.nemesis.timeline import WAIT, ScheduleCursor, entries, timed
 from tests.support.paths import ROOT
 from tests.support.storms import draw
@@ -47,6 +47,7 @@ def test_a_storm_is_a_valid_schedule_of_the_allowed_kinds(
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down_and_is_documented(name: str) -> None:
     context = FULL._replace(servers=5, kinds=[*FULL.kinds, *SCENARIOS[name].introduces])
+    context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=Primary(3, agent="a"))
     drawn = storm.draw(1, context, 40.0, chosen=[name])
     assert names(drawn)[0] == name
     assert set(names(drawn)) <= {name, "random-faults"}

@@ -57,7 +57,16 @@ from onethrone.harness.plan.options import (
     TimePlan,
     WorkloadPlan,
 )
-from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of, time_limit_s, usual_hosts
+from onethrone.harness.plan.schema import (
+    HostsPlan,
+    Plan,
+    ensemble_of,
+    host_names,
+    replica_sizes,
+    system_of,
+    time_limit_s,
+    usual_hosts,
+)
 from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import mixed, registry
@@ -135,7 +144,7 @@ class Target(msgspec.Struct, frozen=True):
     """The system's own settings; None if all have their defaults."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
-    servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
+    servers: tuple[Annotated[int, Meta(ge=checks.MIN_REPLICATED, le=HOSTS_MAX)], ...] = (5, 3)
     """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for.  With a lease they count
     the store and the candidates, and the default in a file has room for three candidates."""
     fault_sets: tuple[str, ...] = ()
@@ -549,7 +558,7 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
-    """A Compose file's members; or a store and three candidates, or as many as each ensemble has room for."""
+    """A Compose file's members; a store and three candidates, or as many as there is room for; or `replica_sizes`."""
     with suppress(UsageError):  # `_problems` names it
         usual = usual_hosts(target.system, target.system_settings)
         if registry.is_compose(target.system):
@@ -557,6 +566,7 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
         if usual:
             sizes = {min(usual, capacity(plan, ensemble)) for ensemble in plan.hosts.ensembles}
             return tuple(sorted(size for size in sizes if size >= usual - 1)) or (usual,)
+        return replica_sizes(target.system, target.system_settings) or target.servers
     return target.servers
 
 

@@ -36,6 +36,7 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_
 from onethrone.harness.runs.scheduling.run_schedule import missing_roles, over_limits, run_op_value, why_no_change
 from onethrone.nemesis.faults import CONVERGED, KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
+from onethrone.nemesis.kinds.interface import PROCESS
 from onethrone.nemesis.kinds.members import SAME, ReplaceMember
 from onethrone.nemesis.schedule import Schedule
 
@@ -71,7 +72,7 @@ WRITE_DEADLINE_S = 0.3
 @cache
 def faults() -> Mapping[str, Fault]:
     """Every fault that can be measured, by its name: a kind, or the shape of a partition."""
-    kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.alone or kind.params)]
+    kinds = [name for name, kind in KINDS.items() if not (kind.shaped or kind.alone or kind.params.keys() - {PROCESS})]
     by_name = {kind: Fault(id="f", kind=kind, at_s=0.0, targets="leader") for kind in kinds}
     by_name |= {shape: Fault(id="f", kind="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}
     for name, kind in KINDS.items():

@@ -60,7 +60,7 @@ class ServerRules:
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> dict[str, Impossible | None]:
         context = self._context(plan, capabilities, run)
-        return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items()}
+        return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items() if scenario.suits(context)}
 
     def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:
         """Any server may be the leader, so a kind is drawn only if every host can do it."""

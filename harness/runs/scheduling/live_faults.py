@@ -45,7 +45,7 @@ def _announced(kinds: Collection[str], capabilities: Mapping[str, str]) -> dict[
 _LIVE_SCENARIOS = tuple(
     name
     for name, each in scenarios.SCENARIOS.items()
-    if each.introduces or each in (scenarios.random_faults, scenarios.failover)
+    if each.introduces or each in (scenarios.random_faults, scenarios.failover, *storm.PRIMARY_BASIC)
 )
 """A test may end its storm at any instant, and has clients of its own.  So it gets no long or triggered sequences."""
 

@@ -155,6 +155,7 @@ class AttachedServer(ServerProcess):
         """The run is over: the server is as it was."""
         self.down.clear()
         self.paused.clear()
+        self.halted.clear()
         return (yield from self.resume())
 
     def release(self) -> bool:
@@ -174,7 +175,7 @@ class AttachedServer(ServerProcess):
         if proc is None or linux.alive(proc):
             return
         requested, self._requested_stop, self.proc = self._requested_stop, "", None
-        if self.paused:  # what it has left behind is its owner's business again
+        if self.paused or self.halted:  # what it has left behind is its owner's business again
             self.tree.signal(signal.SIGCONT)
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))

@@ -33,7 +33,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NoReturn
 
 from onethrone.nemesis.injector import container, linux
@@ -116,8 +116,10 @@ class ProcessTree:
                 return False
         return False
 
-    def signal(self, number: int, helpers: bool = False) -> list[linux.Process]:
-        """Signal each member once, and return them as they were before.
+    def signal(
+        self, number: int, helpers: bool = False, spared: Collection[linux.Identity] = ()
+    ) -> list[linux.Process]:
+        """Signal each member once, unless it is `spared`, and return them as they were before.
 
         A process with SIGSTOP or SIGKILL pending cannot fork, so these two are also sent to children that are born
         meanwhile.  Other signals are not: those children may be how the server shuts down.
@@ -125,6 +127,7 @@ class ProcessTree:
         signalled: dict[linux.Identity, linux.Process] = {}
         for _ in range(ROUNDS_MAX if number in (signal.SIGSTOP, signal.SIGKILL) else 1):
             fresh = [process for process in self.members(helpers) if process.identity not in signalled]
+            fresh = [process for process in fresh if process.identity not in spared]
             if not fresh:
                 break
             # `su` and `sudo` stop themselves when they see their child stopped.

@@ -66,6 +66,8 @@ DESIGNED_RESTART_S = 1.0
 SURVIVED = "process %d is still there after SIGKILL (in an uninterruptible wait?)"
 TRACER_S = 0.1
 """Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
+FOLLOWING_END_S = 1.0
+"""Seconds to wait for a server to end with one of its programs."""
 PARENTS_S = 0.1
 """Maximum seconds to wait for resumed parents to sleep.  One that saw its child stop may stop itself, as `su` does."""
 
@@ -91,6 +93,8 @@ class ServerProcess:
         self.paused: set[str] = set()
         self.throttled: set[str] = set()
         """The faults that have it stopped for a part of their period (`nemesis.injector.server.throttle`)."""
+        self.halted: dict[str, list[linux.Identity]] = {}
+        """By fault that holds only one program, its processes (`nemesis.injector.server.programs`)."""
         self.starts = 0
         self.own_exits = 0
         """How often it has ended although nobody asked it to."""
@@ -193,9 +197,10 @@ class ServerProcess:
         if proc is None:
             return {"pid": None, "down": True}
         while not self.paused:
-            self.tree.signal(signal.SIGCONT, helpers=True)  # the pause may have caught one as it was started
-            traced = yield from _still_traced(self.pids())
-            members, waited_s = self.tree.members(), time.monotonic() - started
+            # The pause may have caught a helper as it was started.
+            self.tree.signal(signal.SIGCONT, helpers=True, spared=self.halted_processes)
+            traced = yield from _still_traced([own.pid for own in self._unhalted()])
+            members, waited_s = self._unhalted(), time.monotonic() - started
             stopped = traced or [own.pid for own in members if "T" in linux.thread_states(own.pid).values()]
             parents = {process.parent for process in members}
             busy = any(process.state in "Rt" and process.pid in parents for process in members)
@@ -206,6 +211,27 @@ class ServerProcess:
             yield 0.002
         return {"pid": proc.pid, "held_paused_by": sorted(self.paused)}
 
+    @property
+    def halted_processes(self) -> set[linux.Identity]:
+        """Those that stay stopped when the rest of the server resumes."""
+        return {process for processes in self.halted.values() for process in processes}
+
+    def _unhalted(self) -> list[linux.Process]:
+        return [process for process in self.tree.members() if process.identity not in self.halted_processes]
+
+    def lose_program(self, signalling: Operation) -> Operation:
+        """Kill one program by this operation.  If the server ends with it, now or later, that is our kill."""
+        before, self._requested_stop = self._requested_stop, "kill" if self.proc else ""
+        try:
+            verified = yield from signalling
+        except Refused:
+            self._requested_stop = before
+            raise
+        until = time.monotonic() + FOLLOWING_END_S
+        while self._is_alive() and time.monotonic() < until:
+            yield 0.005
+        return {**verified, "gone": self.proc is None}
+
     def spread_skew(self) -> list[int]:
         """Give each process the skew of the clock.  Returns those to try again."""
         return self.clock.spread(self.own_members()) if self.clock else []
@@ -213,6 +239,7 @@ class ServerProcess:
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
         self.should_run = False
+        self.halted.clear()
         if self.definition.get("container"):
             stop_s = min(self._stop_s, DEADLINES.scaled(CONTAINER_END_S))
             self.definition = {**self.definition, "stop_s": stop_s}

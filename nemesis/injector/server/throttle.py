@@ -99,7 +99,8 @@ class Throttle:
         self._count_phase()
         self.server.throttled.discard(self._fault_id)
         if not self.server.is_held:
-            _send(signal.SIGCONT, self._processes[::-1])  # `su` stops itself when it sees its child stopped
+            own = [process for process in self._processes if process not in self.server.halted_processes]
+            _send(signal.SIGCONT, own[::-1])  # `su` stops itself when it sees its child stopped
 
     def _search(self) -> None:
         """During a stop.  A process may have left the server since the last search, as a candidate's daemon does."""

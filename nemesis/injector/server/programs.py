@@ -1,0 +1,98 @@
+"""One program of a server is paused or killed, and its others go on: Patroni without its PostgreSQL.
+
+The model.  A program is every process of the server with one name.  A process has the name of its command, and that
+of its script or module if it is an interpreter:
+
+    /usr/bin/python3 /usr/bin/patroni patroni.yml        python3, patroni
+    postgres: checkpointer                               postgres
+
+The rules:
+
+1.  The fault holds the program.  If it starts again, it gets the same signal within SEARCH_S.
+2.  No other fault resumes a paused program (`ServerProcess.halted`).  Nor does `su` or `sudo`, which is paused with it.
+3.  The signal comes from outside a container, so it also reaches process 1.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from typing import Any, Callable
+
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
+from onethrone.nemesis.injector.triggers import Later
+
+SEARCH_S = 0.2
+"""Seconds between two searches for the program's processes."""
+_INTERPRETER = re.compile(r"(python|pypy|perl|ruby|node)[0-9.]*|(ba|da)?sh")
+_RESUME_THEIR_CHILD = {"su", "sudo", "runuser"}
+
+
+def names_of(pid: int) -> set[str]:
+    """The names of a process; none if it is gone."""
+    try:
+        with open("/proc/%d/comm" % pid, "rb") as comm, open("/proc/%d/cmdline" % pid, "rb") as cmdline:
+            name, words = os.fsdecode(comm.read().strip()), os.fsdecode(cmdline.read()).split("\0")
+    except OSError:
+        return set()
+    command = os.path.basename(words[0].partition(" ")[0]).rstrip(":")
+    scripts = [word for word in words[1:] if not word.startswith("-")] if _INTERPRETER.fullmatch(command) else []
+    script = os.path.basename(scripts[0]) if scripts and "-c" not in words[1:2] else ""
+    return {name, command, script, os.path.splitext(script)[0]} - {""}
+
+
+class HeldProgram:
+    """One fault, which sends the signal `number`.  `on_found` is as for a `Throttle`."""
+
+    def __init__(
+        self, server: ServerProcess, request: dict[str, Any], number: int, later: Later, on_found: Callable[[], None]
+    ) -> None:
+        self._server, self._number, self._later, self._on_found = server, number, later, on_found
+        self._fault_id: str = request["fault"]
+        self._name = str(request["process"])
+
+    def start(self) -> Operation:
+        """Returns when /proc shows each process stopped or gone.  Raises Refused."""
+        server, until = self._server, time.monotonic() + DEADLINES.scaled(5)
+        if server.proc is not None and not self._processes():
+            names = sorted({name for process in server.own_members() for name in names_of(process.pid)})
+            raise Refused("the server has no process called %s; it has: %s" % (self._name, ", ".join(names)))
+        server.halted[self._fault_id] = []
+        pids = [process.pid for process in self._signal()]
+        self._later(SEARCH_S, self._hold)
+        while not set(states := linux.states_of(pids)).isdisjoint("RS"):
+            if time.monotonic() > until:
+                raise Refused("%s still runs after the signal" % self._name)
+            yield 0.001
+            pids = [process.pid for process in server.halted.get(self._fault_id, ())]
+        return {"pids": pids, "states": states}
+
+    def _processes(self) -> list[linux.Identity]:
+        """Each after its parent."""
+        members, found, parents = self._server.own_members(), [], set()
+        for process in reversed(members):
+            names = names_of(process.pid)
+            if self._name in names or (process.pid in parents and names & _RESUME_THEIR_CHILD):
+                found.append(process.identity)
+                parents.add(process.parent)
+        return found[::-1]
+
+    def _signal(self) -> list[linux.Identity]:
+        found = self._processes()
+        if found != self._server.halted[self._fault_id]:
+            self._on_found()
+        self._server.halted[self._fault_id] = found
+        for process in found:
+            linux.send(process, self._number)
+        return found
+
+    def _hold(self) -> None:
+        if self._fault_id in self._server.halted:
+            with contextlib.suppress(Refused):  # no watchdog would resume the new ones
+                self._signal()
+            self._later(SEARCH_S, self._hold)
