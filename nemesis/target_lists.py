@@ -103,7 +103,7 @@ def name_of(host: str) -> str:
 
 
 def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> str:
-    """The list, with these hosts in place of their other names.  A word, or a name like n2, keeps its meaning.
+    """The list, with these hosts in place of their other names.  A word keeps its meaning.
 
     >>> renamed("db1, leader except host:db2", {"db1": "n1", "db2": "n2", "leader": "n3"}, ["leader"])
     'n1, leader except n2'
@@ -111,8 +111,7 @@ def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> s
 
     def host(name: str) -> str:
         other = name.removeprefix(HOST_PREFIX)
-        is_renamed = other in hosts and (hosts[other] == other or other not in hosts.values())
-        return name_of(hosts[other]) if is_renamed and name not in words else name
+        return name_of(hosts[other]) if other in hosts and name not in words else name
 
     return join(Term(host(one.name), tuple(map(host, one.excluded)), host(one.preferred)) for one in parse(targets))
 

@@ -271,11 +271,11 @@ def _plan_on_hosts(run: Path, trusted: bool, promise: str) -> Plan | None:
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments.shrink import Effort, shrink_on_hosts
     from onethrone.harness.plan import originals, written_schedule
-    from onethrone.harness.plan.schema import host_names
+    from onethrone.harness.plan.schema import host_names, hosts_of_services
     from onethrone.harness.plan.trust import Trust
     from onethrone.harness.report.next_steps import story_of
 
-    schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed)
+    schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     promises, suspects = _what_broke(options, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)

@@ -42,6 +42,7 @@ from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import BoundsPlan, EnsemblePlan, NemesisPlan, Seed, TimePlan, WorkloadPlan
 from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
+from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import storm
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
@@ -95,12 +96,13 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def host_names(plan: Plan) -> tuple[str, ...]:
     """The hosts of the members at the start, in the order of their sids: the first is server 1.  Raises UsageError."""
-    return names_of(plan.hosts)
+    names, members = names_of(plan.hosts), registry.member_hosts(plan.system)
+    return members if len(members) == len(names) and not plan.hosts.names else names
 
 
 def all_hosts(plan: Plan) -> tuple[str, ...]:
     """Those of `host_names`, and then the spare hosts.  Raises UsageError."""
-    return names_of(plan.hosts) + spares_of(plan.hosts)
+    return host_names(plan) + spares_of(plan.hosts)
 
 
 def system_name(plan: Plan) -> str:
@@ -144,20 +146,21 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
 def hosts_of_services(plan: Plan) -> dict[str, str]:
     """The host of each service, and of each member of a Compose file, by its name.  Raises UsageError.
 
-    A member also has each alias that means nothing else.
+    A member also has its position, such as n1, and each alias that means nothing else.
     """
     system = system_of(plan)
-    members = system.profile().systems if registry.is_compose(plan.system) else {}
+    members = host_names(plan) if registry.is_compose(plan.system) else ()
     aliases = [(alias, host) for host in members for alias in set(system.server(host).aliases)]
-    uses = Counter([*members, *(alias for alias, _ in aliases)])
-    hosts = {alias: host for alias, host in aliases if uses[alias] == 1 and alias not in members.values()}
-    return hosts | {name: host for host, name in members.items()} | service_hosts(plan, system)
+    uses = Counter(alias for alias, _ in aliases)
+    hosts = {alias: host for alias, host in aliases if uses[alias] == 1}
+    hosts |= zip(names_of(plan.hosts), members, strict=False)
+    return hosts | {host: host for host in members} | service_hosts(plan, system)
 
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:
     """The host of each of the system's services, by its name.  An attached run starts none."""
     services = () if plan.attach.enabled else system.profile().services
-    return {one.startup.name: f"n{number}" for number, one in enumerate(services, len(all_hosts(plan)) + 1)}
+    return {one.startup.name: host_of(one.startup.name) for one in services}
 
 
 def roles_of(plan: Plan, system: System) -> ClusterView:

@@ -122,7 +122,7 @@ class _Run:
             "sid": format_value(server.get("sid")),
             "role": format_value(server.get("role")) or "participant",
             "address": format_value(server.get("address")),
-            "system": format_value(server.get("system")),
+            "system": "" if server.get("system") == host else format_value(server.get("system")),
         }
 
 

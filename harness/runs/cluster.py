@@ -14,7 +14,7 @@ import contextlib
 import shlex
 from collections import ChainMap
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from onethrone.checker.plural import plural
@@ -31,7 +31,7 @@ from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
@@ -154,8 +154,8 @@ def spec_with_services(plan: Plan) -> HostSpec:
     system = system_of(plan)
     services = system.profile().services
     if registry.is_lab(spec):
-        count = len(spec.names) + len(services)
-        return registry.parse(f"{spec.scheme}:{count}") if services else spec
+        names = (*all_hosts(plan), *service_hosts(plan, system).values())
+        return replace(registry.parse(f"{spec.scheme}:{len(names)}"), names=names)
     needs = [f"a host for the service {service.startup.name}" for service in services]
     needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
     needs += [f"the address {one}" for own in addresses_by_host(system, spec.names).values() for one in own]

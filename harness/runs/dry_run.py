@@ -137,7 +137,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: s
         else:
             if name in ensemble.spares:
                 yield "  is a spare: does the following only when its server joins, with the members of that time"
-            yield from _describe_server(system, name, first=name == spec.names[0])
+            yield from _describe_server(system, name, first=name == next(iter(ensemble.nodes)))
         if name in plan.nemesis.never:
             yield "  no fault does anything here (--never)"
 

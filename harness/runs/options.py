@@ -87,7 +87,7 @@ def plan_of(
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_compose_file(plan, resources, dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
-    plan = _checked(with_settings(plan, changes), source.plan or "")
+    plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _from_speed(saved_speedup, plan, options, resources)
     plan = _with_spares(plan, source.plan or "")
@@ -128,6 +128,12 @@ def _with_compose_file(plan: plans.Plan, resources: ExitStack, dry_run: bool) ->
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
     has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
+
+
+def _with_service_names(plan: plans.Plan) -> plans.Plan:
+    """`never` may name a member of a Compose file by an alias, or by its position as earlier versions did."""
+    hosts = plans.hosts_of_services(plan) if plan.nemesis.never else {}
+    return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
 
 
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:

@@ -477,7 +477,7 @@ class _Run:
         spec, directory = spec_with_spares(self.plan.hosts), self.plan.hosts.directory
         if not self.still_broken or (spec.provisioned and not self.keep):
             return ""
-        heal = ["onethrone", "heal", "--hosts", ",".join(spec.names)]
+        heal = ["onethrone", "heal", "--hosts", ",".join(self.names)]
         heal += ["-F", str(spec.ssh_config)] if spec.ssh_config else []
         heal += ["--directory", directory] if directory != STATE_DIRECTORY else []
         problems = " ".join("; ".join(self.still_broken).split())

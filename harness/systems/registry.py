@@ -95,6 +95,15 @@ def is_compose(name: str) -> bool:
     return is_compose_file(name) or _has_key(name, "compose")
 
 
+@cache
+def member_hosts(name: str) -> tuple[str, ...]:
+    """The hosts of a Compose file's members.  Empty for any other system, and for a file that cannot be loaded."""
+    try:
+        return load(name).member_hosts if is_compose(name) else ()  # type: ignore[attr-defined]
+    except UsageError:
+        return ()
+
+
 def compose_file_in(name: str) -> str:
     """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name.
 

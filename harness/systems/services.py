@@ -1,7 +1,7 @@
 """Services: what runs beside the servers and takes no part in their election, such as a proxy or a set-up job.
 
 The model.  A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
-three members and two services are `lab:3`.  A run adds a host for each service (`harness.runs.servers.startup`).
+three members and two services are `lab:3`.  A run adds a host for each service, named after it (`host_of`).
 
 From a Compose file:
 
@@ -60,6 +60,11 @@ def service(argv: Sequence[str], directory: str, startup: Startup, env: Mapping[
         aliases=(startup.name,),
         startup=startup,
     )
+
+
+def host_of(name: str) -> str:
+    """The host of a service or of a Compose file's member.  It has the same name, so every output shows that name."""
+    return f"{name}-1" if name in ("controller", "nemesis") else name  # these two are processes of every history
 
 
 def startup_of(one: Service) -> Startup:

@@ -156,7 +156,8 @@ class RunStatus:
         servers = {}
         ensemble = self.timeline.run.ensemble if self.timeline.run else {}
         for host, entry in sorted(ensemble.items(), key=lambda item: item[1].role != "candidate"):
-            server = ServerStatus(host, entry.sid, entry.role == "observer", entry.system, epoch_name=self.words.epoch)
+            system = "" if entry.system == host else entry.system
+            server = ServerStatus(host, entry.sid, entry.role == "observer", system, epoch_name=self.words.epoch)
             if entry.role == "candidate":
                 server = self._as_candidate(server)
             elif (state := self.timeline.state_at(host, self.now)) is not None:

@@ -168,6 +168,11 @@ class Lab:
             )
         return lab
 
+    def rename(self, names: Sequence[str]) -> None:
+        """Let SSH and the power command know the hosts by these names.  Inside the lab, they stay n1 to nN."""
+        (self.directory / power.NAMES).write_text(json.dumps(dict(zip(names, self.hosts, strict=True))))
+        lab_files.write_ssh_config(self.ssh_config, self.hosts, self.pids, self.scheme, names)
+
     def down(self) -> None:
         """End the lab: on return its processes, namespaces and files are gone.  Ending it twice is allowed."""
         end(self.directory, self.supervisor_pid)
@@ -276,6 +281,8 @@ class LabProvisioner:
             programs=_program_cache(),
         )
         self._labs[lab.directory] = lab
+        if spec.names != tuple(lab.hosts):
+            lab.rename(spec.names)
         return replace(_hosts(lab), alike=True)
 
     def image(self, spec: HostSpec) -> str:
@@ -331,7 +338,8 @@ def _hosts(lab: Lab) -> Hosts:
     entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(inside))
     command = (*entry, sys.executable, "-P", "-s", "-S", "-m", power.__name__, str(lab.directory))
     capabilities = ("freeze", "power") if lab.scheme == "vms" else ("freeze",)
-    return Hosts(tuple(lab.hosts), lab.ssh_config, lab.hosts, lab.directory, PowerCommand(command, capabilities))
+    addresses = dict(zip(power.names_in(lab.directory) or lab.hosts, lab.hosts.values(), strict=True))
+    return Hosts(tuple(addresses), lab.ssh_config, addresses, lab.directory, PowerCommand(command, capabilities))
 
 
 def _logged_in(lab: Lab) -> Iterator[int]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from onethrone.harness import HarnessError
@@ -34,7 +34,7 @@ Subsystem sftp internal-sftp
 """
 
 _HOST_CONFIG = """\
-Host {name}
+Host {known_as}
   HostName {address}
   HostKeyAlias {name}
   User root
@@ -138,11 +138,17 @@ def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
     return public
 
 
-def write_ssh_config(path: Path, hosts: Mapping[str, str], pids: Mapping[str, int], scheme: str) -> None:
-    """An OpenSSH config that enters each host by its process on this machine.  Whole or not there."""
+def write_ssh_config(
+    path: Path, hosts: Mapping[str, str], pids: Mapping[str, int], scheme: str, names: Sequence[str] = ()
+) -> None:
+    """An OpenSSH config that enters each host by its process on this machine.  Whole or not there.
+
+    `names` replace those of `hosts`.
+    """
     tools = {tool: shutil.which(tool, path=PATH) for tool in ("sshd", "nc")}
     text = "".join(
         _HOST_CONFIG.format(
+            known_as=known_as,
             name=name,
             address=address,
             directory=path.parent,
@@ -153,7 +159,7 @@ def write_ssh_config(path: Path, hosts: Mapping[str, str], pids: Mapping[str, in
                 waiting=_WAITING.format(pid=pids[name]), address=address, **tools
             ),
         )
-        for name, address in hosts.items()
+        for known_as, (name, address) in zip(names or hosts, hosts.items(), strict=True)
     )
     temporary = path.with_name(path.name + ".new")
     temporary.write_text(text)

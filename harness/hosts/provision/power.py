@@ -21,6 +21,7 @@ from typing import Any
 
 QMP_DEADLINE_S = 20.0
 STOP_DEADLINE_S = 10.0
+NAMES = "names.json"
 
 
 class QemuMonitor:
@@ -126,9 +127,18 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
             os.kill(pid, number)
 
 
+def names_in(directory: Path) -> dict[str, str]:
+    """If the hosts of this lab were renamed, the lab's own name for each."""
+    try:
+        return dict(json.loads((directory / NAMES).read_text()))
+    except (OSError, ValueError):
+        return {}
+
+
 def main(directory: Path, verb: str, host: str) -> str:
     """Apply the verb, and return the host's status.  Raises OSError, KeyError."""
     facts = json.loads((directory / "lab.json").read_text())
+    host = names_in(directory).get(host, host)
     own = directory / "hosts" / host
     if facts.get("scheme") == "vms":
         return control_vm(QemuMonitor(own / "qmp"), verb)

@@ -185,7 +185,7 @@ class LiveFaults:
 
     def _target(self, target: str) -> str:
         hosts = self._roles.hosts
-        if target in WORDS and target not in self._roles.servers:
+        if target in WORDS and target not in self.plan.hosts.names:
             return target
         target = target.removeprefix(target_lists.HOST_PREFIX)
         target = target if target in hosts else hosts_of_services(self.plan).get(target, target)

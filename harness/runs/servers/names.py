@@ -20,7 +20,7 @@ from onethrone.nemesis.kinds.interface import Request
 def has_resolvers(cluster: Cluster) -> bool:
     """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
     return cluster.resolves and all(
-        NAME.fullmatch(host) and ":" not in own[0] for host, own in cluster.addresses.items()
+        NAME.fullmatch(name_of(host)) and ":" not in own[0] for host, own in cluster.addresses.items()
     )
 
 

@@ -172,7 +172,7 @@ class StartOrder:
             for host in hosts:
                 self._progress[host].started = True
                 if host in self._services:
-                    self._monitor.log(f"starting the service {self._progress[host].name} on {host}")
+                    self._monitor.log(f"starting the service {self._progress[host].name}")
                 else:
                     self._steps_ns = [time.monotonic_ns()]
 

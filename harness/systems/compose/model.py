@@ -19,6 +19,7 @@ from onethrone.harness.systems.compose.mounts import Tree
 from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
 
+HOSTNAME_MAX = 63
 SERVICES_MAX = 64
 """Maximum number of containers of a project."""
 _POLICIES = {"none": "no", "any": "always"}
@@ -189,7 +190,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
     return {
         own: Service(
             name=own,
-            container=_container(model, name, volumes[name], path),
+            container=_container(model, name, own, volumes[name], path),
             aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             depends_on={
@@ -204,7 +205,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
     }
 
 
-def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Container:
+def _container(model: Model, name: str, own: str, volumes: list[Volume], path: str) -> Container:
     entry = model.services[name]
     return Container(
         image=model.image_of(name),
@@ -214,7 +215,7 @@ def _container(model: Model, name: str, volumes: list[Volume], path: str) -> Con
         environment={key: value for key, value in entry.environment.items() if value is not None},
         user=entry.user,
         working_dir=entry.working_dir,
-        hostname=entry.hostname,
+        hostname=entry.hostname or own[:HOSTNAME_MAX],
         addresses=tuple(address for address in entry.addresses if ":" not in address),
         volumes=tuple(volumes),
         healthcheck=_health_check(entry.healthcheck) if entry.healthcheck else None,

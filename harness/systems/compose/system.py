@@ -89,6 +89,7 @@ def load_class(path: Path) -> type[System]:
     class FromFile(ComposeSystem):
         __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
+        member_hosts = tuple(map(services.host_of, members_of(file, project)))
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -338,9 +339,9 @@ class ComposeSystem(TomlSystem):
         return replace(timing, boot_bound_s=boot_s, snapshot_writes=file.snapshot_writes)
 
     def _assumptions(self, profile: Profile) -> Iterator[str]:
-        file, hosts = self._file, [f"{one.name} on {host}" for host, one in self._members.items()]
+        file = self._file
         how = "" if file.members else " (a guess from their images and names; `members` in a system file sets them)"
-        yield f"the members are {join_names(hosts or self._member_names)}{how}"
+        yield f"the members are {join_names(self._member_names)}{how}"
         if needs_first_boot(file):
             yield "a run first boots the services, and finds the members, their system and its bounds in their logs"
         elif self._format is not None:

@@ -57,7 +57,7 @@ _REVERSE = ".in-addr.arpa"
 
 def name_of(host: str) -> str:
     """The full name of a host."""
-    return "%s.%s" % (host, DOMAIN)
+    return "%s.%s" % (host.lower(), DOMAIN)
 
 
 # ---- packets ---------------------------------------------------------------------------------------------------------
@@ -180,6 +180,7 @@ class Zone:
         if query.name.endswith(_REVERSE):
             address = ".".join(reversed(query.name[: -len(_REVERSE)].split(".")))
             names = [_pack_name(name_of(host)) for host, own in self.addresses.items() if own == address]
+            names.reverse()  # a run may have its own name for the host
             return pack_reply(query, NOERROR if names else NXDOMAIN, names[:1] if query.type == PTR else [])
         result = self.lookup(query.name)
         if result is None:

@@ -238,12 +238,12 @@ def test_services_start_in_order_have_names_and_are_restarted(tmp_path: Path) ->
     run = latest_run(tmp_path)
     first, *ops, end = read(run)
     users = {one["name"]: one["used_by"] for one in first.value["ensemble"].values() if one["role"] == "service"}
-    assert users == {"store": ["n1"], "setup": ["n4"]}
-    assert [op.value for op in ops if op.f == "connected"] == [{"host": "n1", "to": "n4"}]
+    assert users == {"store": ["n1"], "setup": ["store"]}
+    assert [op.value for op in ops if op.f == "connected"] == [{"host": "n1", "to": "store"}]
     assert end.value["complete"], end.value
     assert end.value["setup_exits"] == {"n2": 1}
-    store = {"host": "n4", "exits": 1, "restarted": True, "last_line": "told to go"}
-    assert end.value["services"] == {"store": store, "setup": {"host": "n5"}}
+    store = {"host": "store", "exits": 1, "restarted": True, "last_line": "told to go"}
+    assert end.value["services"] == {"store": store, "setup": {"host": "setup"}}
     steps = ["setup has completed", "starting the service store", "store is healthy", "servers are started"]
     assert [result.stderr.rindex(step) for step in steps] == sorted(map(result.stderr.rindex, steps))
     assert (run / "services/setup/service.log").read_text() == "set up\n"

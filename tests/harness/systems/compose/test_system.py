@@ -11,7 +11,9 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import host_names, hosts_of_services
+from onethrone.harness.runs.cluster import spec_with_services
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
@@ -47,14 +49,14 @@ def judged(path: Path) -> dict[str, float]:
 
 def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, capsys: Capture) -> None:
     code, out, err = command(capsys, "run", "--system", compose, "--dry-run")
-    assert (code, "lab:4 is made" in out, "db4 on n4 (a guess" in out, "booting" in err) == (0, True, True, False), err
+    assert (code, "lab:4 is made" in out, "and db4 (a guess" in out, "booting" in err) == (0, True, True, False), err
 
 
 def test_a_plan_needs_no_hosts(compose: Path, tmp_path: Path) -> None:
     (tmp_path / "plan.toml").write_text(f'system = "{compose}"\n')
     with ExitStack() as resources:
         plan, _ = plan_of({"plan": tmp_path / "plan.toml"}, resources, dry_run=True)
-    assert len(host_names(plan)) == 4
+    assert list(host_names(plan)) == MEMBERS
 
 
 def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
@@ -69,15 +71,29 @@ def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
     with ExitStack() as resources:
         plan, _ = plan_of({"system": "shop/"}, resources, dry_run=True)
         hosts = hosts_of_services(plan)
-    assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["n1", "n1", "n2", None, None]
+    assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["a", "a", "b", None, "c"]
     assert registry.compose_file_in("etcd") == "etcd"
     with pytest.raises(UsageError, match="this folder has none of compose"):
         registry.compose_file_in(".")
 
 
+def test_hosts_have_the_names_of_their_services_and_positions_still_work(tmp_path: Path) -> None:
+    services = {name: {"image": "db"} for name in ("Db_1", "controller", "leader")} | {"ui": {"image": "ui"}}
+    (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
+    faults = [{"kind": "pause", "targets": target, "for": 1} for target in ("n1", "controller", "leader")]
+    with ExitStack() as resources:
+        options: Options = {"system": tmp_path / "compose.yaml", "schedule": faults}
+        plan, _ = plan_of(options, resources, dry_run=True)
+        assert spec_with_services(plan).names == ("Db_1", "controller-1", "leader", "ui")
+        schedule = written_schedule.load(Path(plan.nemesis.schedule))
+        assert [fault.targets for fault in schedule.faults] == ["host:Db_1", "host:controller-1", "leader"]
+        plan, _ = plan_of({"system": tmp_path / "compose.yaml", "never": ["n1"]}, resources, dry_run=True)
+        assert plan.nemesis.never == ("Db_1",)
+
+
 def test_a_wrong_target_is_shown_the_members(tmp_path: Path) -> None:
     (tmp_path / "kill.toml").write_text('fault = [{ kind = "kill", targets = "bd" }]')
-    with pytest.raises(UsageError, match=r"may also be a member: db$"):
+    with pytest.raises(UsageError, match=r"may also be a name: db$"):
         written_schedule.load(tmp_path / "kill.toml", services={"shop-db": "n1", "db": "n1"})
 
 

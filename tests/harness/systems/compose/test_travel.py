@@ -159,7 +159,7 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert files_with(printed, run) >= {"history.jsonl", "report.html#packed"}
     assert "report.html" in files_with("mem_limit", run)
     assert not files_with(SECRET, run)
-    assert "n1/server.log" in files_with("removed my copy", run)
+    assert "a/server.log" in files_with("removed my copy", run)
     assert sorted(os.listdir(data)) == ["keep", "link"]
 
     output = succeeds("pack", run, "--out", "sent.zip")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import shutil
 import tomllib
 from collections.abc import Iterator
@@ -87,11 +88,12 @@ def test_etcd_is_recognized_and_valid(served: Registry) -> None:
     example("etcd", served)
     result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\nkind = "step-down"\ntargets = "leader"\n')
     assert_valid_unless_starved(result, RESULTS)
-    assert "the members are etcd1 on n1, etcd2 on n2 and etcd3 on n3" in result.stderr
-    assert "kill of n2" in result.stderr
+    assert "the members are etcd1, etcd2 and etcd3" in result.stderr
+    assert "kill of etcd2" in result.stderr
     assert run_op()["bounds"]["convergence_s"] == 9.0, "from ETCD_ELECTION_TIMEOUT"
     assert acknowledged() > 0
-    assert "etcd2 on n2" in (latest_run(RESULTS) / "report.html").read_text()
+    outputs = [result.stdout, result.stderr, (latest_run(RESULTS) / "results.json").read_text()]
+    assert re.findall(r".*\bn[1-3]\b.*", "\n".join(outputs)) == []
 
 
 @pytest.mark.compose
@@ -285,7 +287,7 @@ leads = '^b serves b'
 follows = '^[ac] serves (?P<leader>b)'
 """)
     result = run('[[fault]]\nkind = "pause"\ntargets = "a"\n', "toy.toml")
-    assert "n2 leads" in result.stderr, result.stderr
+    assert "b leads" in result.stderr, result.stderr
     assert "writes are not tested" in result.stderr
     assert "booting the services" not in result.stderr
 
@@ -302,5 +304,5 @@ def test_the_other_commands_take_it(served: Registry) -> None:
     (copy,) = RESULTS.glob("failover/2*/plans/1/*.toml")
     assert tomllib.loads(copy.read_text())["assumed"]["settings"] == {"election_ms": 800}
     with Cluster("compose.yaml") as cluster, cluster.kill("etcd3"):
-        assert cluster.wait_for_leader(other_than="etcd3") != "n3"
+        assert cluster.wait_for_leader(other_than="etcd3") != "etcd3"
         assert cluster.endpoint("etcd1") == cluster.endpoint("n1")
